@@ -125,8 +125,8 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	return j, nil
 }
 
-// refutationTimeout is how long ChooseKeepers waits for suspect members if too few live members qualify. Healthy
-// members are briefly suspect whenever a node returns from an outage.
+// refutationTimeout is how long ChooseKeepers waits for suspect or silent members if too few others qualify. Healthy
+// members are briefly suspect whenever a node returns from an outage, and drop requests while they have too many.
 const refutationTimeout = 3 * time.Second
 
 // ChooseKeepers chooses the k members that store the replicas of a job. sender is the node that sent the job's files,
@@ -138,16 +138,45 @@ func (f *Replicas) ChooseKeepers(ctx context.Context, t *core.Terms, k int, send
 	case f.Logs == nil:
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
-	ctx, cancel := context.WithTimeout(ctx, refutationTimeout)
+	retrying, cancel := context.WithTimeout(ctx, refutationTimeout)
 	defer cancel()
 	isSuspect := func(m control.Member) bool { return m.State == control.StateSuspect }
 	// After a timeout, return the last attempt's error, which explains why too few members qualify.
-	_ = again.Until(ctx, 10*time.Millisecond, 100*time.Millisecond, func() (bool, error) {
+	_ = again.Until(retrying, 10*time.Millisecond, 100*time.Millisecond, func() (bool, error) {
 		members := f.Members()
-		group, err = f.chooseKeepersAmong(members, t, k, sender)
-		return err == nil || !slices.ContainsFunc(members, isSuspect), nil
+		group, err = f.chooseAnsweringKeepers(ctx, members, t, k, sender)
+		mayImprove := errors.Is(err, errSilent) || slices.ContainsFunc(members, isSuspect)
+		return err == nil || !mayImprove, nil
 	})
 	return group, err
+}
+
+// errSilent follows the name of a member that has not answered a ping.
+var errSilent = errors.New("does not answer")
+
+// chooseAnsweringKeepers pings the chosen members, and replaces those that do not answer. Gossip takes some seconds to
+// notice a failure, and a job starts as soon as a majority has stored it, so nothing else would reveal a dead member.
+func (f *Replicas) chooseAnsweringKeepers(ctx context.Context, members []control.Member, t *core.Terms, k int, sender string) ([]string, error) {
+	var silent []string
+	isSilent := func(m control.Member) bool { return slices.Contains(silent, m.ID) }
+	for {
+		group, err := f.chooseKeepersAmong(slices.DeleteFunc(slices.Clone(members), isSilent), t, k, sender)
+		if err != nil {
+			for _, id := range silent {
+				err = fmt.Errorf("%w; %s %w", err, control.MemberNamed(members, id).Name, errSilent)
+			}
+			return nil, err
+		}
+		numSilent := len(silent)
+		for i, a := range f.askAll(ctx, group, query{Kind: queryPing}) {
+			if a.err != nil && !errors.Is(a.err, copies.ErrNoQueries) {
+				silent = append(silent, group[i])
+			}
+		}
+		if len(silent) == numSilent || ctx.Err() != nil {
+			return group, context.Cause(ctx)
+		}
+	}
 }
 
 func (f *Replicas) chooseKeepersAmong(members []control.Member, t *core.Terms, k int, sender string) ([]string, error) {

@@ -1,6 +1,11 @@
 package failover
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,11 +13,55 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
 func TestMain(m *testing.M) { steady.Tests(m).Run() }
+
+// A pingNetwork reaches every member except the one with the ID "dead".
+type pingNetwork struct{ steal.Network }
+
+func (pingNetwork) Open(_ context.Context, member core.PeerID, _ string) (steal.Stream, error) {
+	if member == "dead" {
+		return nil, errors.New("no route")
+	}
+	return cannedStream{strings.NewReader("\x81\xa1q\xc4\x01\x80"), io.Discard}, nil // an empty answer in MessagePack
+}
+
+type cannedStream struct {
+	io.Reader
+	io.Writer
+}
+
+func (cannedStream) Close() error      { return nil }
+func (cannedStream) CloseWrite() error { return nil }
+func (cannedStream) Reset() error      { return nil }
+
+func openLogs(t *testing.T) *copies.Copies {
+	logs, err := copies.Open(copies.Config{Dir: t.TempDir(), Network: pingNetwork{}, Clock: func() time.Duration { return 0 }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return logs
+}
+
+// TestADeadNodeGetsNoReplica has a member whose death gossip has not noticed yet.
+func TestADeadNodeGetsNoReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var members []control.Member
+		for _, id := range []string{"dead", "a", "b"} {
+			members = append(members, control.Member{ID: id, Name: id, State: control.StateAlive, Kinds: []string{"exec"}, Cores: 1})
+		}
+		replicas := &Replicas{Logs: openLogs(t), Members: func() []control.Member { return members }}
+		for count, want := range map[int]string{2: "[a b] <nil>", 3: "dead does not answer"} {
+			if got := fmt.Sprint(replicas.ChooseKeepers(t.Context(), new(core.Terms), count, "")); !strings.HasSuffix(got, want) {
+				t.Errorf("%d replicas: got %q, want %q", count, got, want)
+			}
+		}
+	})
+}
 
 // TestChooseKeepersWaitsForARefutation has one healthy member, and one that is suspect for the first second.
 func TestChooseKeepersWaitsForARefutation(t *testing.T) {
@@ -29,7 +78,7 @@ func TestChooseKeepersWaitsForARefutation(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			replicas := &Replicas{Logs: new(copies.Copies), Members: func() []control.Member {
+			replicas := &Replicas{Logs: openLogs(t), Members: func() []control.Member {
 				healthy := control.Member{ID: "a", State: control.StateAlive, Kinds: []string{"exec"}, Cores: 1}
 				other := healthy
 				other.ID, other.State = "b", control.StateSuspect
