@@ -29,7 +29,7 @@ func (l *Ledger) expireHolders() {
 			l.scheduleExpiryCheck(d.expiresAt)
 			continue
 		}
-		if doubt && !d.leaseExtendedOnce {
+		if doubt && !d.leaseExtendedOnce && !l.isGone(d) {
 			d.leaseExtendedOnce = true
 			d.expiresAt = l.Now + proto.LeaseTTL
 			l.scheduleExpiryCheck(d.expiresAt)
@@ -59,11 +59,11 @@ func (l *Ledger) unlistIdleDownlinks() {
 }
 
 // suspectsOwnNetwork reports whether so many holders are silent that this node is probably at fault: more than a third
-// of them, and more than one.
+// of them, and more than one. The silence of a holder that is gone says nothing about this node.
 func (l *Ledger) suspectsOwnNetwork() bool {
 	silent, all := 0, 0
 	for _, d := range l.activeDownlinks {
-		if d.HoldsNothing() || d.isAwaited {
+		if d.HoldsNothing() || d.isAwaited || l.isGone(d) {
 			continue
 		}
 		all++

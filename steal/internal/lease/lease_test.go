@@ -82,6 +82,30 @@ func TestManySilentHoldersAreOurOwnFault(t *testing.T) {
 	}
 }
 
+// TestKilledHoldersAreNotOurOwnFault checks that their tasks return after one lease, even if none was reported as started.
+func TestKilledHoldersAreNotOurOwnFault(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
+	w.Members()
+	w.Pass(5 * time.Second)
+	for range 2 {
+		w.Submit("home", 1, Terms{})
+		w.Settle()
+	}
+	w.Pass(time.Second)
+	w.Deaf["home"] = true
+	for _, holder := range []PeerID{"a", "b"} {
+		w.Did["home"] = nil
+		w.Step("home", Broken{Peer: holder, Epoch: EpochOf(w.Nodes[holder].Leases.Uplink("home"))})
+		if Did[Probe](w, "home") {
+			w.Step("home", Down{Peer: holder, Since: w.Now})
+		}
+	}
+	w.Pass(LeaseTTL + BeatEvery)
+	if stats := w.Nodes["home"].Stats(); stats.LeasesExpired != 2 {
+		t.Errorf("%d of 2 leases have expired, and %d were extended", stats.LeasesExpired, stats.SuspectedSelf)
+	}
+}
+
 // TestALargeSetGoesInPages: a set of more claims than a frame takes.
 func TestALargeSetGoesInPages(t *testing.T) {
 	w := NewConcert(t, map[PeerID]int{"home": 0, "thief": 32})

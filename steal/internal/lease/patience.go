@@ -150,7 +150,7 @@ func (d *Downlink) LastHeardAt() time.Duration { return d.lastHeardAt }
 
 // takeBackOverdue takes back the pieces of a holder without a lease, except those that are still worth waiting for.
 func (l *Ledger) takeBackOverdue(d *Downlink) {
-	isGone := l.isLeaving || d.hasExited || l.hasRestarted(d)
+	isGone := l.isLeaving || l.isGone(d)
 	isWaiting := false
 	for _, id := range slices.Clone(d.jobIDs) {
 		for _, h := range slices.Clone(d.holdsByJob[id]) {
@@ -178,11 +178,11 @@ func (l *Ledger) takeBackOverdue(d *Downlink) {
 	l.schedulePatienceCheck(d.probeAt)
 }
 
-// hasRestarted reports whether gossip knows a newer process of a holder. The two layers usually count starts alike, but
-// gossip skips numbers if the holder's data directory is older than the members' memory.
-func (l *Ledger) hasRestarted(d *Downlink) bool {
+// isGone reports whether a holder's process has exited, or gossip knows a newer one. The two layers usually count starts
+// alike, but gossip skips numbers if the holder's data directory is older than the members' memory.
+func (l *Ledger) isGone(d *Downlink) bool {
 	member, _ := l.Cluster.Find(d.peer)
-	return member.Incarnation > max(d.helloStamp.incarnation, d.announcedIncarnation)
+	return d.hasExited || member.Incarnation > max(d.helloStamp.incarnation, d.announcedIncarnation)
 }
 
 // isWanted reports whether a command that d holds would resume if d returned now.
@@ -228,17 +228,6 @@ func (l *Ledger) checkAwaitedHolders() {
 		if d.isAwaited {
 			l.takeBackOverdue(d)
 		}
-	}
-}
-
-// probeIfWorthAwaiting probes a holder whose connection has just ended. Later probes may fail to notice that its process has
-// exited, because the driver trusts the address of a disconnected peer only for a few seconds.
-func (d *Downlink) probeIfWorthAwaiting() {
-	hasStake := func(id proto.JobID) bool {
-		return slices.ContainsFunc(d.holdsByJob[id], func(h Hold) bool { return h.stake != nil })
-	}
-	if slices.ContainsFunc(d.jobIDs, hasStake) {
-		d.Emit(proto.Probe{Peer: d.peer})
 	}
 }
 

@@ -194,7 +194,11 @@ func (l *Ledger) HandleBrokenLink(ev proto.Broken) {
 	if d := l.downlinks[ev.Peer]; d != nil && d.epoch == ev.Epoch {
 		d.disconnected = true // no grants until the peer's next Hello
 		l.observer.HolderDisconnected(d)
-		d.probeIfWorthAwaiting()
+		// A later probe may fail to notice that the holder's process has exited, because the driver trusts the address of a
+		// disconnected peer only for a few seconds.
+		if !d.HoldsNothing() {
+			l.Emit(proto.Probe{Peer: d.peer})
+		}
 	}
 }
 
