@@ -97,26 +97,34 @@ var errKilled = errors.New("a process of the command was killed while it waited 
 // only the first signal.
 const killPollInterval = 20 * time.Millisecond
 
-// wait returns nil once done is closed, or errKilled if the thread is killed first. Other signals do not interrupt a
+// exitPollInterval is how often the thread of any other request is checked. The kernel never interrupts readahead, which
+// would otherwise keep a transfer alive after its command. If another thread needs those pages, the kernel asks again.
+const exitPollInterval = 250 * time.Millisecond
+
+// wait returns nil once done is closed, or errKilled if the thread ends first. Other signals do not interrupt a
 // request, because programs do not expect EINTR or EIO from files.
 func (c caller) wait(done <-chan struct{}) error {
-	select {
-	case <-done:
-		return nil
-	case <-c.interrupted:
-	}
-	tick := time.NewTicker(killPollInterval)
+	tick := time.NewTicker(exitPollInterval)
 	defer tick.Stop()
+	interrupted, isSignalled := c.interrupted, false
 	for {
-		if c.isKilled() {
-			return errKilled
-		}
 		select {
 		case <-done:
 			return nil
+		case <-interrupted:
+			interrupted, isSignalled = nil, true
+			tick.Reset(killPollInterval)
 		case <-tick.C:
 		}
+		if c.hasExited() || isSignalled && c.isKilled() {
+			return errKilled
+		}
 	}
+}
+
+// hasExited reports whether the thread is known to be gone.
+func (c caller) hasExited() bool {
+	return c.threadID != 0 && errors.Is(unix.Kill(int(c.threadID), 0), unix.ESRCH)
 }
 
 // isKilled reports whether SIGKILL is pending for the thread. The kernel turns every fatal signal into SIGKILL.

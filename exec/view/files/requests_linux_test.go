@@ -180,6 +180,7 @@ func TestLargeFilesArriveWhole(t *testing.T) {
 }
 
 // TestAFileIsReadWhileItComes: a program gets the part that is here, and one that waits for another part can be killed.
+// Its transfer then ends too, and the next program reads the file correctly.
 func TestAFileIsReadWhileItComes(t *testing.T) {
 	v := mount(t)
 	text := make([]byte, 4<<20+1)
@@ -201,6 +202,11 @@ func TestAFileIsReadWhileItComes(t *testing.T) {
 	awaitUninterruptible(t, killed.Process.Pid)
 	_ = killed.Process.Signal(syscall.SIGTERM)
 	_ = killed.Wait()
+	steady.Until(t, "the readahead of the killed process has ended", func() bool {
+		v.Server.mu.Lock()
+		defer v.Server.mu.Unlock()
+		return len(v.pendingRequests) == 0
+	})
 	close(v.comes)
 	if out, want := s.run("md5sum a"), v.here("md5sum a"); out != want {
 		t.Errorf("all of it is %s, and at home %s", out, want)
