@@ -81,6 +81,15 @@ func TestServerRefuses(t *testing.T) {
 	}
 }
 
+func TestAJobThatAnnouncesTooManyBytesIsNotRead(t *testing.T) {
+	body := strings.NewReader("{}")
+	r := httptest.NewRequest("POST", jobsPath, body)
+	r.ContentLength = maxSubmissionBytes + 1
+	if _, err := readBody[Submission](httptest.NewRecorder(), r, maxSubmissionBytes, "job"); err == nil || body.Len() == 0 {
+		t.Errorf("the error is %v, and %d bytes are unread", err, body.Len())
+	}
+}
+
 // TestWatchersAreBounded, so that other requests are still answered.
 func TestWatchersAreBounded(t *testing.T) {
 	s := NewServer(fake{}, nil)

@@ -360,6 +360,9 @@ const skippedFieldsHeader = "Filch-Skipped"
 // unless the body's "must" list names them, which is an error. An entry in that list looks like "zone", or
 // "commands.shell" for a nested field.
 func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what string) (v T, err error) {
+	if r.ContentLength > most {
+		return v, bodyTooLargeError()
+	}
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return v, bodyTooLargeError()

@@ -35,18 +35,32 @@ type CommandList struct {
 	index     map[string]int // maps a template's encoded text to its position in templates
 	values    []byte
 	count     int
+	textBytes int64  // the length of the text of all commands
 	keyBuf    []byte // buffer for a key of index, reused by Add
 }
 
 // Len returns the number of commands.
 func (l *CommandList) Len() int { return l.count }
 
+var errTooManyCommandBytes = fmt.Errorf("the job has more than %d MiB of commands: submit it in parts", maxSubmissionBytes>>20)
+
+// CheckSize returns an error if the commands are already too large for one job, so that the caller can stop reading inputs.
+func (l *CommandList) CheckSize() error {
+	if l.textBytes > maxSubmissionBytes {
+		return errTooManyCommandBytes
+	}
+	return nil
+}
+
 // Add appends a command. values are the parts of its text that probably differ from one command to the next. They only
 // affect how much memory the list takes.
 func (l *CommandList) Add(c Command, values []string) {
 	values = values[:min(len(values), MaxValues)]
 	used := 0
-	template := c.mapText(func(text string) string { return replaceValuesByNumbers(text, values, &used) })
+	template := c.mapText(func(text string) string {
+		l.textBytes += int64(len(text))
+		return replaceValuesByNumbers(text, values, &used)
+	})
 	l.keyBuf = append(strconv.AppendInt(l.keyBuf[:0], int64(len(template.Line)), 10), ' ')
 	l.keyBuf = append(l.keyBuf, template.Line...)
 	for _, word := range template.Argv {
@@ -160,7 +174,7 @@ func (s *Submission) Table() (*CommandTable, error) {
 			total += int64(n) * int64(len(values[k]))
 		}
 		if total > maxSubmissionBytes {
-			return nil, fmt.Errorf("the job has more than %d MiB of commands: submit it in parts", maxSubmissionBytes>>20)
+			return nil, errTooManyCommandBytes
 		}
 	}
 	return t, nil

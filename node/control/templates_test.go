@@ -75,3 +75,13 @@ func TestALargeJobIsOneTemplateAndItsValues(t *testing.T) {
 		t.Errorf("the values begin with %.40q", s.Values)
 	}
 }
+
+func TestAListOfCommandsKnowsWhenItIsTooLarge(t *testing.T) {
+	list := CommandList{textBytes: maxSubmissionBytes - int64(len("true"))}
+	for _, want := range []error{nil, errTooManyCommandBytes} {
+		list.Add(Command{Line: "true"}, nil)
+		if err := list.CheckSize(); err != want {
+			t.Errorf("with %d bytes, the error is %v, want %v", list.textBytes, err, want)
+		}
+	}
+}

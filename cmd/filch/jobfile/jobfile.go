@@ -26,9 +26,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/BurntSushi/toml"
@@ -79,6 +81,9 @@ type Range struct{ First, Last uint64 }
 // and otherwise the groups keep their order.
 func Parse(name string, text []byte) (*File, error) {
 	p := parser{name: name, text: string(text)}
+	if at := findDeepNesting(p.text); at >= 0 {
+		return nil, fmt.Errorf("%s:%d: lists or keys are nested more than %d deep, but a job file needs only plain lists", name, 1+strings.Count(p.text[:at], "\n"), maxNesting)
+	}
 	var err error
 	if p.meta, err = toml.Decode(p.text, &p.doc); err != nil {
 		var at toml.ParseError
@@ -89,6 +94,37 @@ func Parse(name string, text []byte) (*File, error) {
 	}
 	return p.parseFile()
 }
+
+// maxNesting limits the depth of brackets and of dotted keys, because the TOML parser needs kilobytes for each level.
+const maxNesting = 16
+
+// findDeepNesting returns the offset at which a TOML text exceeds maxNesting, or -1.
+func findDeepNesting(text string) int {
+	brackets, dots := 0, 0
+	for at := 0; at < len(text); at++ {
+		switch text[at] {
+		case '#', '"', '\'':
+			at += len(stringOrComment().FindString(text[at:])) - 1
+		case '[', '{':
+			brackets++
+		case ']', '}':
+			brackets--
+		case '.':
+			dots++
+		case ',', '\n':
+			dots = 0
+		}
+		if brackets+dots > maxNesting {
+			return at
+		}
+	}
+	return -1
+}
+
+// stringOrComment matches a comment or one of TOML's four kinds of strings. A string without an end takes the rest of the text.
+var stringOrComment = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?s)^(?:#[^\n]*|"""(?:\\.|[^\\])*?"{3,5}|'''.*?'{3,5}|"(?:\\.|[^\\"])*"|'[^']*'|.+)`)
+})
 
 type parser struct {
 	name, text       string

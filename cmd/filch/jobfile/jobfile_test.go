@@ -81,3 +81,20 @@ func TestWhatIsWrongInAJobFileIsNamedWithItsLine(t *testing.T) {
 		}
 	}
 }
+
+func TestDeepNestingIsRefusedOutsideStrings(t *testing.T) {
+	deep := strings.Repeat("[", 100)
+	for value, wantErr := range map[string]bool{
+		deep:                                     true,
+		strings.Repeat("{a=", 100):               true,
+		"{" + strings.Repeat("a.", 100) + "a=1}": true,
+		`['\', """a"""", ` + deep:                true,
+		`"\"` + deep + `" # ` + deep:             false,
+		"'''it's\n" + deep + "'''":               false,
+	} {
+		_, err := Parse("f", []byte("[[task]]\nrun = "+value))
+		if (err != nil) != wantErr || wantErr && !strings.HasPrefix(err.Error(), "f:2: lists or keys are nested") {
+			t.Errorf("%.30s: the error is %v", value, err)
+		}
+	}
+}

@@ -468,5 +468,8 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		}
 		line := t.Line(row)
 		all.Add(sh.SubmittedCommand(shell.WordsOf(t, row, line), line), t.AppendValues(values, row))
+		if err := all.CheckSize(); err != nil {
+			return err
+		}
 	}
 }
