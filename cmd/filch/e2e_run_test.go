@@ -74,6 +74,8 @@ func TestRunFlags(t *testing.T) {
 		{"a key that is no column", []string{"--pipe", "--header", ":", "--colsep", ",", "--group-by", "host", "cat"}, "id,name\n1,a\n", "^$", "^filch: host: no column has this name: the columns are id name\n", 255},
 		{"no order after all", []string{"-k", "--no-keep-order", "-j2", "{}", ":::", "until test -e f; do sleep 0.01; done; echo a", "echo b", "touch f"}, "", "^b\na\n$", "^$", 0},
 		{"results as a table", []string{"--results", "-.csv", "echo", ":::", "a"}, "", "^Seq,Host,.*\n1,:,.*,\"echo a\",a,\"a\n\",\n$", "^$", 0},
+		{"formulas in a table", []string{"--results", "-.csv", "echo", ":::", "=A1", "=A2"}, "", ",=A1,", "^filch: warning: .* as a formula.*\n$", 0},
+		{"signs in a table", []string{"--results", "-.csv", "echo", ":::", "-1", "a=b"}, "", ",-1,", "^$", 0},
 		{"json with tag", []string{"-o", "json", "--tag", "echo", ":::", "a"}, "", "^$", "^filch: --output json", 255},
 		{"split words", []string{"sh", "-c", "exit 1", ":::", "1", "2"}, "", "^$", "^filch: the shell will split \"exit 1\" into separate words.* -q ", 0},
 		{"split words, quietly", []string{"--quiet", "sh", "-c", "exit 1", ":::", "1"}, "", "^$", "^$", 0},

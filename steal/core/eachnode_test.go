@@ -3,6 +3,7 @@ package core_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -153,4 +154,15 @@ func TestGivingUpOnASilentNodeEndsTheTaskThatItHasStarted(t *testing.T) {
 	w.Lost = nil
 	w.End("d0", "each", time.Second) // a second outcome would be a panic
 	w.Pass(time.Minute)
+}
+
+func TestTheTaskOfASilentDeviceIsNotSaidToRestart(t *testing.T) {
+	w := newFleet(t, 1)
+	job := w.submitEach(1, Terms{LostAfter: time.Hour})
+	w.Pass(5 * time.Second)
+	w.Lost = func(Flight) bool { return true }
+	w.Pass(time.Minute)
+	if got := w.Nodes["home"].WaitsForSilentNodes(job.ID); !strings.Contains(got, "the job stops waiting") {
+		t.Errorf("the job waits: %q", got)
+	}
 }

@@ -216,7 +216,11 @@ func (c *carryServer) failureReasonToShow(reason string) string {
 		return reason
 	}
 	for _, dataDir := range c.dataDirs {
-		if dataDir != "" && strings.Contains(reason+"/", " "+dataDir+"/") {
+		switch {
+		case dataDir == "":
+		case strings.Contains(reason, " "+filepath.Join(dataDir, control.SocketName)+":"):
+			reason = `the command calls filch, which cannot reach your node from a carried command on another node: give a nested "filch run" the flag --local, or let the command run on this machine`
+		case strings.Contains(reason+"/", " "+dataDir+"/"):
 			reason += " (filch never sends your node's data directory: move it out of the project, or make the command skip it)"
 		}
 	}

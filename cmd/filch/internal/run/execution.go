@@ -160,6 +160,9 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	if x.inputs.hints != nil {
 		x.inputs.hints.out = x.notices // this writer clears the status line first
 	}
+	if x.inputs.results != nil && !x.options.activeDialect().noHints {
+		x.inputs.results.warnOfFormula = sync.OnceFunc(func() { x.notice(formulaWarning) })
+	}
 	var err error
 	if x.gates.throttle, err = x.options.throttle.NewThrottle(cli.UsableCPUs(), x.notice); err != nil {
 		return err
@@ -305,7 +308,11 @@ func failureMessage(err error) string {
 	if err == nil || errors.As(err, &ran) && !errors.As(err, new(*proc.Failure)) {
 		return ""
 	}
-	return "filch: " + strings.TrimPrefix(err.Error(), "filch: ")
+	lines := strings.Split(strings.TrimPrefix(err.Error(), "filch: "), "\n")
+	for i, line := range lines {
+		lines[i] = carry.Printable(line) // the error may contain the name of a file
+	}
+	return "filch: " + strings.Join(lines, "\n")
 }
 
 // A startPacer enforces a minimum interval between the starts of commands. It is safe for concurrent use.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
@@ -17,7 +18,11 @@ type resultStore struct {
 
 	tableFile  *os.File // nil if there is no table, or if it goes to standard output
 	tagsOutput bool     // output lines in the table are prefixed with tags
+
+	warnOfFormula func() // prints formulaWarning once; nil if the run gives no hints
 }
+
+const formulaWarning = "warning: --results: a spreadsheet may execute an input or output in the table as a formula: import its columns as text"
 
 // maxTaskOutputInTable limits the output of one task in a table, in bytes, because each record is built in memory.
 const maxTaskOutputInTable = 1 << 30
@@ -101,7 +106,18 @@ func (r *resultStore) formatRecord(row parallel.Row, e parallel.Entry, tag strin
 		}
 	}
 	_, record := r.Record(e, row, texts[0].String(), texts[1].String())
+	cells := append([]string{texts[0].String(), texts[1].String()}, row.Columns...)
+	if r.warnOfFormula != nil && r.Table != "json" && slices.ContainsFunc(cells, looksLikeFormula) {
+		r.warnOfFormula()
+	}
 	return record, nil
+}
+
+// looksLikeFormula reports whether a spreadsheet would take a cell for a formula that can call a function or a program.
+// Negative numbers and flags such as -O2 are common, and harmless.
+func looksLikeFormula(cell string) bool {
+	line, _, _ := strings.Cut(cell, "\n")
+	return strings.HasPrefix(line, "=") || strings.IndexAny(line, "+-@") == 0 && strings.ContainsAny(line, "(|")
 }
 
 // close closes the table file, if there is one. It is safe to call on nil.
