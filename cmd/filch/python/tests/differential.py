@@ -97,7 +97,8 @@ def run(script: Script, setting: str) -> subprocess.CompletedProcess[str]:
     if "local" in setting:
         del environment["FILCH_SOCKET"]
         environment["FILCH_DATA_DIR"] = str(project / "no-node")
-    command = ["timeout", str(TIMEOUT), sys.executable, *arguments]
+    # At the time limit, the script prints the stacks of its threads, which tell a hang from a slow machine.
+    command = ["timeout", "--signal=ABRT", str(TIMEOUT), sys.executable, "-Xfaulthandler", *arguments]
     return subprocess.run(command, cwd=project, env=environment, input="", capture_output=True, text=True)
 
 
