@@ -29,6 +29,10 @@ const asFilch = "FILCH_TEST_AS_FILCH"
 // crashing is its value for a filch that panics while it is at work.
 const crashing = "crashing"
 
+// sourceDir is the directory in which the tests start. filch runs in emptyDir instead, because a node that is killed leaves
+// the proof files of its jobs behind.
+var sourceDir, emptyDir string
+
 func TestMain(m *testing.M) {
 	isBackgroundNode := len(os.Args) > 1 && os.Args[1] == "up"
 	if as := os.Getenv(asFilch); as != "" || os.Getenv(firstinit.HeldSlot) != "" || isBackgroundNode { // which filch starts again
@@ -52,15 +56,21 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	os.Setenv("PARALLEL_HOME", home) // where semaphores are
+	sourceDir, _ = os.Getwd()
+	if emptyDir, err = os.MkdirTemp("", "filch-cwd-"); err != nil {
+		panic(err)
+	}
+	os.Chmod(emptyDir, 0o755) // some tests run filch as another user
 	code := steady.WaitingTests(m).Run()
 	os.RemoveAll(home)
+	os.RemoveAll(emptyDir)
 	os.Exit(code)
 }
 
 // deadline is long after anything here has ended, also on a machine that has twenty other things to do.
 const deadline = 4 * time.Minute
 
-// filch is a command that runs filch in a directory of its own.
+// filch is a command that runs filch outside the source tree.
 func filch(t testing.TB, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -69,6 +79,9 @@ func filch(t testing.TB, args ...string) *exec.Cmd {
 	}
 	c := exec.CommandContext(t.Context(), self, args...)
 	c.Env = append(os.Environ(), asFilch+"=1")
+	if dir, _ := os.Getwd(); dir == sourceDir { // otherwise the test has called t.Chdir
+		c.Dir = emptyDir
+	}
 	c.WaitDelay = deadline                                    // for its last words; on a busy machine they take a while
 	if len(args) > 0 && args[0] != "up" && args[0] != "web" { // servers live as long as their test
 		timer := time.AfterFunc(deadline, func() {
