@@ -99,7 +99,7 @@ func TestTheRemedyForACopiedNodeWorksAsTyped(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer dir.Close()
-		s, err := readIdentity(dir, nil)
+		s, err := readIdentity(dir, nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
