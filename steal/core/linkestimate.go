@@ -80,6 +80,9 @@ func (c *Core) handleFetched(ev Fetched) {
 
 // recordTransferTo adds a transfer between any two members to the estimates of the links that it has crossed.
 func (c *Core) recordTransferTo(receiver PeerID, t Transfer) {
+	if c.step.Trust.Restricts(t.From) { // it could send slowly, to keep other jobs off a link
+		return
+	}
 	from, to := c.linkNamesOf(t.From), c.linkNamesOf(receiver)
 	tier := plan.TierBetween(from, to)
 	c.bytes.tiers.Record(PeerID(from[tier]), from[tier], traffic.FromPeer, t.Bytes, t.Took, c.step.Now)

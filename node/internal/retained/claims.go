@@ -37,7 +37,9 @@ func (x Exchange) Claim(r Receipt, c Claim) {
 	if x.claims.byKey == nil {
 		x.claims.byKey = make(map[Key]*claimEntry)
 	}
-	x.claims.byKey[r.Key] = &claimEntry{Claim: c, size: r.Digest.Size}
+	if x.claims.byKey[r.Key] == nil { // a restricted member could repeat the key of its input
+		x.claims.byKey[r.Key] = &claimEntry{Claim: c, size: r.Digest.Size}
+	}
 }
 
 // dropUnwanted forgets the results on other nodes that the program can no longer ask for.

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/gate"
 	"github.com/filchsched/filch/node/internal/referral"
 	"github.com/filchsched/filch/node/internal/stall"
 	"github.com/filchsched/filch/steal"
@@ -69,7 +70,7 @@ func (x Exchange) Fetch(ctx context.Context, r Request) ([]byte, error) {
 				break
 			}
 		}
-		if !x.Reachable(node) || x.hasExited(ctx, node) {
+		if errors.Is(err, gate.ErrSelfRestricted) || !x.Reachable(node) || x.hasExited(ctx, node) {
 			break
 		}
 		if timeout >= lastFetchTimeout {
@@ -165,7 +166,7 @@ func (x Exchange) serveFetch(_ context.Context, from core.PeerID, raw steal.Stre
 	if _, err := io.ReadFull(s, function); err != nil {
 		return err
 	}
-	b, err := x.encodeFor(string(from), encodingKey{Key(head[:]), string(function)})
+	b, err := x.encodeFor(string(from), encodingKey{key: Key(head[:]), function: string(function)})
 	if err == ErrGone {
 		return err
 	}

@@ -1,6 +1,8 @@
 package lease_test
 
 import (
+	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -188,5 +190,21 @@ func TestARestrictedMemberCannotUseUpACeiling(t *testing.T) {
 	w.Submit("home", 1, Terms{As: "lab"})
 	if len(w.Runs["home"]) != 2 {
 		t.Error("trust: the camera's report has kept a task from starting")
+	}
+}
+
+func TestARestrictedMemberCannotSlowDownTheEstimatesOfLinks(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "server": 0, "camera": 0})
+	w.Step("home", withoutCamera)
+	w.Members()
+	estimates := func() string {
+		return fmt.Sprint(reflect.ValueOf(w.Nodes["home"].Core).Elem().FieldByName("bytes").FieldByName("tiers"))
+	}
+	for _, from := range []PeerID{"camera", "server"} {
+		before := estimates()
+		w.Step("home", Fetched{Home: "home", Transfer: Transfer{From: from, Bytes: 1 << 20, Took: time.Second}})
+		if hasCounted := estimates() != before; hasCounted != (from == "server") {
+			t.Errorf("trust: a transfer from the %s has counted: %v", from, hasCounted)
+		}
 	}
 }
