@@ -19,6 +19,8 @@ const (
 	plannedCallsPerCore, maxPlannedCalls, maxUnconnectedNodes = 32, 1024, 64
 	// pausePerComparison spaces out large plans, so that they leave time for the other events.
 	pausePerComparison = 300 * time.Nanosecond
+	// pausePerPlacedInput does the same while no call waits, because the events of any other job renew the plan.
+	pausePerPlacedInput = 20 * time.Microsecond
 	// planHorizon is how much earlier than necessary a call becomes due, and the shortest time after which a plan is
 	// renewed without an event.
 	planHorizon = 20 * time.Millisecond
@@ -69,7 +71,9 @@ func (c *Core) newGraphPlan(jobs []*job, mayDeal bool) *graphPlan {
 	p := &graphPlan{core: c, mayDeal: mayDeal, sites: make(map[PeerID]*plan.Site), forecasts: make(map[*job]*forecast)}
 	p.firm, p.tentative = plan.NewTransfers(p.sites, c.graphs.copies), plan.NewTransfers(p.sites, c.graphs.copies)
 	byPeer := p.addNodes(p.addQueues(jobs))
+	c.graphs.earliestReviewAt = c.step.Now
 	for _, k := range c.graphs.placed {
+		c.graphs.earliestReviewAt += time.Duration(len(k.inputs)) * pausePerPlacedInput
 		if n := byPeer[k.node]; n != nil {
 			k.arrival = p.firm.Reserve(k.inputs, &n.Site, k.placedAt)
 			p.tentative.Reserve(k.inputs, &n.Site, k.placedAt)

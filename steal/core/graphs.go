@@ -23,20 +23,23 @@ const (
 	CopyTTL = 30 * time.Second
 	// startTolerance is how much later than planned a call may start, beyond the errors of its transfers.
 	startTolerance = 250 * time.Millisecond
+	// minGainPerWait keeps a call's only second attempt from a node that would wait long for the inputs too.
+	minGainPerWait = 8
 )
 
 const reasonPlanned = "it was expected to finish the call first, including the transfer of its inputs"
 
 // A graphTracker holds the state that outlasts a plan.
 type graphTracker struct {
-	placed         []*graphCall // the calls that have a node, oldest first
-	copies         plan.Copies
-	copiesExpireAt time.Duration
-	activeUntil    time.Duration // until when calls without large inputs are planned too
-	blockingUntil  time.Duration // calls have just lent their cores, which only offers can follow
-	earliestPlanAt time.Duration
-	recheck        proto.Recheck
-	lastPlan       *graphPlan
+	placed           []*graphCall // the calls that have a node, oldest first
+	copies           plan.Copies
+	copiesExpireAt   time.Duration
+	activeUntil      time.Duration // until when calls without large inputs are planned too
+	blockingUntil    time.Duration // calls have just lent their cores, which only offers can follow
+	earliestPlanAt   time.Duration
+	earliestReviewAt time.Duration // like earliestPlanAt, for a plan without waiting calls
+	recheck          proto.Recheck
+	lastPlan         *graphPlan
 }
 
 // graphCalls is the part of a job that concerns the plan.
@@ -161,7 +164,9 @@ func (c *Core) planGraphs() {
 		g.activeUntil = now + maxRoundPause
 	}
 	jobs, mayDeal := c.jobsToPlan()
-	if len(jobs)+len(g.placed) > 0 {
+	if len(jobs) == 0 && now < g.earliestReviewAt {
+		g.recheck.DueAt = min(g.recheck.DueAt, g.earliestReviewAt)
+	} else if len(jobs)+len(g.placed) > 0 {
 		g.lastPlan = c.newGraphPlan(jobs, mayDeal)
 		g.lastPlan.assignCalls()
 	} else if now >= g.activeUntil+CopyTTL {
@@ -255,14 +260,36 @@ func withinPlan(s *grantBuilder, src *taskSource, _ Span) (uint64, cause.Cause) 
 	return unlimited, cause.None
 }
 
-// staysWithInputs reports whether a call is not yet late enough to justify moving its inputs to an idle node.
-func (c *Core) staysWithInputs(j *job, index uint64, idle PeerID) bool {
+// gainOverSlowInputs returns how much sooner a call's inputs would be at an idle node than at the call's own node. It returns 0
+// unless the idle node would have finished the call by then, so that the function itself runs only once.
+func (c *Core) gainOverSlowInputs(j *job, index uint64, idle PeerID) time.Duration {
+	k, there := c.forecastInputsAt(j, index, idle)
+	if k == nil {
+		return 0
+	}
+	gain := k.arrival.At - there.At - there.Penalty()
+	if gain < startTolerance+c.step.Estimator.MeanRunTime(&j.terms) || gain < minGainPerWait*(there.At-c.step.Now) {
+		return 0
+	}
+	return gain
+}
+
+// forecastInputsAt returns a planned call, or nil, and when its inputs would arrive at a node. j may be nil.
+func (c *Core) forecastInputsAt(j *job, index uint64, node PeerID) (*graphCall, plan.Arrival) {
 	p := c.graphs.lastPlan
-	if j == nil || j.graph.byIndex[index] == nil || p == nil || p.sites[idle] == nil {
-		return false
+	if j == nil || j.graph.byIndex[index] == nil || p == nil || p.sites[node] == nil {
+		return nil, plan.Arrival{}
 	}
 	k := j.graph.byIndex[index]
-	there := p.firm.Forecast(k.inputs, p.sites[idle], c.step.Now)
+	return k, p.firm.Forecast(k.inputs, p.sites[node], c.step.Now)
+}
+
+// staysWithInputs reports whether a call is not yet late enough to justify moving its inputs to an idle node.
+func (c *Core) staysWithInputs(j *job, index uint64, idle PeerID) bool {
+	k, there := c.forecastInputsAt(j, index, idle)
+	if k == nil {
+		return false
+	}
 	grace := recallDelay + there.Backlog + there.Busy + there.Penalty()
 	if k.arrival.Busy >= startTolerance { // the age of the call's grant overstates its run time
 		grace += c.step.Estimator.MeanRunTime(&j.terms)

@@ -48,6 +48,25 @@ func TestAGraphLearnsThatALinkIsNarrow(t *testing.T) {
 	})
 }
 
+// TestAnIdleKeeperTakesCallsThatWaitForANarrowLink has links that nobody has measured, over which the input takes 8 s.
+func TestAnIdleKeeperTakesCallsThatWaitForANarrowLink(t *testing.T) {
+	for _, keeper := range []string{"n0", "n1"} {
+		synctest.Test(t, func(t *testing.T) {
+			const calls, each = 40, 50 * ms
+			narrow := link{ms, 2}
+			c := startCluster(t, shape{3, 1}, [3]link{narrow, narrow, narrow}, labelled)
+			input, began := c.call(0, spec{Bytes: 2 << 20}, nil, node.At(keeper)), time.Now()
+			var all []*node.Future[block]
+			for range calls {
+				all = append(all, c.call(1, spec{Work: each}, input))
+			}
+			if _, err := node.All(all...).Wait(limited(t)); err != nil || time.Since(began) > 3*calls*each {
+				t.Errorf("%d calls of %v with their input at %s have taken %v: %v", calls, each, keeper, time.Since(began), err)
+			}
+		})
+	}
+}
+
 // TestInputsArriveWhileTheCoreWorks moves inputs that take almost as long as their calls, to a peer and to the home node.
 func TestInputsArriveWhileTheCoreWorks(t *testing.T) {
 	const calls, each = 12, time.Second
