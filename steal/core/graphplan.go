@@ -243,7 +243,8 @@ func (p *graphPlan) forecastCores(n *planNode) {
 		if len(n.calls) > len(n.FreeAt) && !mayHaveEnded && n.RTT < prefetchMargin { // a distant offer may have crossed a grant
 			c.graphs.blockingUntil = now + maxIdleWait
 		}
-		n.FreeAt, n.freeCores = append(make([]time.Duration, offered), n.FreeAt...), offered
+		usableAt := min(n.FreeAt[0], now+planHorizon) // an idle neighbour is better, because the calls may resume at once
+		n.FreeAt, n.freeCores = append(slices.Repeat([]time.Duration{usableAt}, offered), n.FreeAt...), offered
 	}
 }
 

@@ -80,7 +80,7 @@ measure_testbed() {
 		(cd bin && "$FILCH" testbed run "$workload" --rounds 5)
 	done
 	"$FILCH" testbed link --zone-link rtt=100ms,rate=10mbit
-	(cd bin && "$FILCH" testbed run sort --rounds 5)
+	(cd bin && "$FILCH" testbed run sort --rounds 5 && "$FILCH" testbed run pipeline --rounds 5)
 }
 
 measure_data() {
