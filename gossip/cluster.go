@@ -101,6 +101,7 @@ type Cluster struct {
 	wakeSuspectCheck chan struct{}  // tells recheckLoop that a member may be suspect or leaving
 	fatalErr         chan error     // receives an error that ends Run
 	joinLock         chan struct{}  // a cancellable mutex, held while Serf joins
+	numExchanges     atomic.Int32   // the calls of exchangeState in progress, whose dials are not Serf's attempts to reconnect
 	shutdownLock     chan struct{}  // held during Serf's Leave and Shutdown, which panic if they overlap
 	goroutines       sync.WaitGroup // the goroutines that Run waits for
 

@@ -140,6 +140,8 @@ func (c *Cluster) syncWith(with peer.ID) {
 // exchangeState exchanges the whole membership state with a peer. It uses memberlist's Join, because Serf's Join would
 // announce to every member that this node has joined.
 func (c *Cluster) exchangeState(with peer.ID) {
+	c.numExchanges.Add(1)
+	defer c.numExchanges.Add(-1)
 	if _, err := c.serf.Memberlist().Join([]string{transport.JoinAddress(with)}); err != nil {
 		c.log.Debug("cannot exchange state with a peer", "with", with.String(), "error", err)
 	}

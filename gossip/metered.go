@@ -53,6 +53,9 @@ func (s sparing) SkipsReconnect(id peer.ID) bool {
 	defer s.c.mu.Unlock()
 	m, _ := s.c.stateMachine.Member(core.ID(id))
 	isJoining := len(s.c.joinLock) > 0 // the dial may then be this node's own attempt to reach its server
+	if !isJoining && s.c.numExchanges.Load() == 0 && s.c.stateMachine.IsOldFailure(core.ID(id)) {
+		return true
+	}
 	return m.State == core.Failed && !isJoining && (s.c.stateMachine.IsQuiet() || s.c.stateMachine.IsStranded())
 }
 

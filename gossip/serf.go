@@ -282,7 +282,7 @@ const (
 	gossipToFailedDuration = 5 * time.Minute
 
 	// ReconnectInterval is how often, over the whole cluster, each failed member is tried
-	// again; it bounds how long a healed partition goes unnoticed.
+	// again; it bounds how long a healed partition goes unnoticed. See core.Machine.IsOldFailure for an exception.
 	ReconnectInterval = 15 * time.Second
 	// ReconnectTimeout is how long a failed member is remembered and dialled.
 	ReconnectTimeout = 6 * time.Hour

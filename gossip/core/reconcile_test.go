@@ -367,3 +367,23 @@ func TestAnOldClusterLooksForTheOtherSideOfAPartition(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyManyLaterFailuresMakeAFailureOld(t *testing.T) {
+	m := alone(t)
+	fail := func(at time.Duration, first, last int) {
+		for i := first; i <= last; i++ {
+			m.Step(at, MemberSeen{ID: idOf(i), State: Alive})
+			m.Step(at, MemberGone{idOf(i), Failed})
+		}
+	}
+	fail(0, 1, 10)
+	fail(30*time.Second, 11, 20)
+	fail(time.Hour, 21, 27)
+	if m.IsOldFailure(idOf(1)) {
+		t.Error("the other side of a partition is given up after a few other failures")
+	}
+	fail(time.Hour, 28, 28)
+	if !m.IsOldFailure(idOf(1)) || m.IsOldFailure(idOf(21)) {
+		t.Error("an early failure is not old, or a recent failure is")
+	}
+}

@@ -166,6 +166,23 @@ func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 	return chosen
 }
 
+// IsOldFailure reports whether a failed member is unlikely to be on the other side of a partition, because many members
+// have failed well after it. Such a member is dialled only as a seed. Otherwise every node of an old cluster would
+// make a futile dial at each of Serf's attempts to reconnect.
+func (m *Machine) IsOldFailure(id ID) bool {
+	const manyFailures, wellAfter = 8, time.Minute
+	failed, later := m.roster.byID[id], 0
+	if failed == nil || failed.state != Failed {
+		return false
+	}
+	for _, p := range m.roster.departed {
+		if p.state == Failed && p.stateSince > failed.stateSince+wellAfter {
+			later++
+		}
+	}
+	return later >= manyFailures
+}
+
 // withLatestFailure adds one of the members that failed last to the chosen seeds, unless one of these is among them.
 func (m *Machine) withLatestFailure(chosen []Seed) []Seed {
 	var latest []Seed

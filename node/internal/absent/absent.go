@@ -17,11 +17,11 @@ import (
 const (
 	// shortOutage is how long every retry is dialled.
 	shortOutage = 5 * time.Minute
-	// dialInterval is the time between two dials after that.
-	dialInterval = 30 * time.Second
-	// forgetAfter is how long after its last dial an outage is forgotten, because nothing seems to wait for the member.
-	forgetAfter = 4 * dialInterval
-	// meteredFactor stretches both of these times on a node that pays for each dial.
+	// After that, the time between two dials equals the length of the outage so far, up to maxDialInterval.
+	maxDialInterval = time.Hour
+	// forgetAfter is how long a dial may be due before its outage is forgotten, because nothing seems to wait for the member.
+	forgetAfter = 2 * time.Minute
+	// meteredFactor stretches the time between dials, and forgetAfter, on a node that pays for each dial.
 	meteredFactor = 60
 )
 
@@ -39,6 +39,15 @@ type outage struct {
 	err                 error // the error of the last dial
 }
 
+// nextDialAt returns the time from which the peer of an outage may be dialled again.
+func (t *Throttle) nextDialAt(o outage) time.Time {
+	length := o.lastDialAt.Sub(o.begunAt)
+	if length < shortOutage {
+		return o.lastDialAt
+	}
+	return o.lastDialAt.Add(min(t.stretch(length), maxDialInterval))
+}
+
 func (t *Throttle) stretch(d time.Duration) time.Duration {
 	if t.IsMetered {
 		return d * meteredFactor
@@ -51,7 +60,7 @@ func (t *Throttle) Skip(peer string, now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o := t.outages[peer]
-	if o.lastDialAt.Sub(o.begunAt) >= shortOutage && now.Sub(o.lastDialAt) < t.stretch(dialInterval) {
+	if now.Before(t.nextDialAt(o)) {
 		return o.err
 	}
 	return nil
@@ -65,7 +74,7 @@ func (t *Throttle) Record(peer string, err error, now time.Time) {
 		delete(t.outages, peer)
 		return
 	}
-	maps.DeleteFunc(t.outages, func(_ string, o outage) bool { return now.Sub(o.lastDialAt) > t.stretch(forgetAfter) })
+	maps.DeleteFunc(t.outages, func(_ string, o outage) bool { return now.Sub(t.nextDialAt(o)) > t.stretch(forgetAfter) })
 	if t.outages == nil {
 		t.outages = make(map[string]outage)
 	}

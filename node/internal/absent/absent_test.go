@@ -31,8 +31,8 @@ func TestOnlyALongOutageIsThrottled(t *testing.T) {
 	if dials := retry(t, &throttle, "a", &now, 5*time.Minute); dials != 300 {
 		t.Errorf("%d of the first 300 retries were dialled", dials)
 	}
-	if dials := retry(t, &throttle, "a", &now, time.Hour); dials != 120 {
-		t.Errorf("%d retries were dialled in an hour, want 120", dials)
+	if dials := retry(t, &throttle, "a", &now, time.Hour); dials != 4 {
+		t.Errorf("%d retries were dialled in an hour, want 4", dials)
 	}
 	if dials := retry(t, &throttle, "b", &now, 10*time.Second); dials != 10 {
 		t.Errorf("%d of 10 retries of another peer were dialled", dials)
