@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"time"
@@ -180,9 +181,14 @@ func (l *jobsOptions) excludesJob(j control.Job) bool {
 
 func (l *jobsOptions) excludesRun(r control.Run) bool { return l.excludesJob(render.RunAsJob(&r)) }
 
+// listingGCPercent postpones the first garbage collection until the heap has 32 MB.
+const listingGCPercent = 800
+
 // listJobs prints the jobs of one node. For the local node, it adds the jobs that were submitted from this machine to
 // other nodes, and the text format ends with a note about the other work in the cluster.
 func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w, notices io.Writer) (err error) {
+	// An old node lists thousands of jobs, and nearly all of their memory is needed until they have been printed.
+	defer debug.SetGCPercent(debug.SetGCPercent(listingGCPercent))
 	var jobs []control.Job
 	var unreported []string
 	if l.homeNode == "" {

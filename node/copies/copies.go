@@ -85,6 +85,7 @@ type Copies struct {
 	spawnMu         sync.Mutex    // held while a goroutine is added, and while ctx is cancelled
 	generation      atomic.Uint64 // see Generation
 	renounced       sync.Map      // the IDs of the jobs for which Renounce is in effect
+	laggingLogs     sync.Map      // has the *Log of each finished job of which a member may lack records
 	mu              sync.Mutex
 	files           map[string]*logFile // all logs on disk, by job ID; mu guards this and the fields below
 	logs            map[string]*Log     // the logs of this node's own jobs, which it writes as their home node
@@ -407,11 +408,16 @@ func (c *Copies) Heads() (all []Head, next []string) {
 
 // HeadsOf returns the metadata of the job logs on this node that belong to the given home node, oldest first.
 func (c *Copies) HeadsOf(home string) (all []Head) {
+	return c.HeadsWhere(func(job string) bool { return strings.HasPrefix(job, home+"/") })
+}
+
+// HeadsWhere returns the metadata of the job logs on this node whose IDs satisfy isWanted, oldest first.
+func (c *Copies) HeadsWhere(isWanted func(job string) bool) (all []Head) {
 	c.mu.Lock()
 	files := maps.Clone(c.files)
 	c.mu.Unlock()
 	for job, f := range files {
-		if strings.HasPrefix(job, home+"/") {
+		if isWanted(job) {
 			f.mu.Lock()
 			all = append(all, f.head)
 			f.mu.Unlock()

@@ -439,6 +439,9 @@ func (l *Log) stopReplicatingIfIdle(i int, changed chan struct{}) bool {
 		return false
 	}
 	l.isReplicating[i] = false
+	if l.isLagging(i) {
+		l.copies.laggingLogs.Store(l, nil)
+	}
 	if !slices.Contains(l.isReplicating, true) {
 		l.recentRecords = nil
 	}

@@ -1,8 +1,6 @@
 package copies
 
 import (
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/filchsched/filch/exec/again"
@@ -33,21 +31,23 @@ func (l *Log) startReplicating(i int) {
 // member that is silent may be gone for good, so it gets only one request in each round.
 func (c *Copies) retryFinishedLogs() {
 	for range again.Every(c.ctx, finishedRetryInterval) {
-		c.mu.Lock()
-		logs := slices.Collect(maps.Values(c.logs))
-		c.mu.Unlock()
 		c.contactsMu.Lock()
 		heard := c.heardSinceRetry
 		c.heardSinceRetry = make(map[string]bool)
 		c.contactsMu.Unlock()
 		asked := make(map[string]bool)
-		for _, l := range logs {
+		for key := range c.laggingLogs.Range {
+			l, isLagging := key.(*Log), false
 			l.mu.Lock()
 			for i, member := range l.file.head.Members {
-				if l.jobFinished && l.isLagging(i) && (heard[member] || !asked[member]) {
+				isLagging = isLagging || l.isLagging(i)
+				if l.isLagging(i) && (heard[member] || !asked[member]) {
 					asked[member] = true
 					l.startReplicating(i)
 				}
+			}
+			if l.closed || !isLagging {
+				c.laggingLogs.Delete(l)
 			}
 			l.mu.Unlock()
 		}

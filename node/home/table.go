@@ -297,6 +297,17 @@ func (t *Table) Jobs() []*Job {
 	return slices.Clone(t.jobs)
 }
 
+// UnfinishedJobs is like Jobs, but omits the jobs that have ended. On an idle node, it does not look at each job.
+func (t *Table) UnfinishedJobs() []*Job {
+	t.mu.RLock()
+	isIdle := len(t.finished) == len(t.jobs)+t.numUnlisted
+	t.mu.RUnlock()
+	if isIdle {
+		return nil
+	}
+	return slices.DeleteFunc(t.Jobs(), (*Job).isFinished)
+}
+
 // Job returns the job with the given ID, or nil.
 func (t *Table) Job(id core.JobID) *Job {
 	j, _ := t.entry(id).(*Job)

@@ -120,21 +120,21 @@ func (a *Backend) checkDir(s *control.Submission) error {
 
 // Jobs implements control.Backend.
 func (a *Backend) Jobs(ctx context.Context) ([]control.Job, error) {
-	return a.listJobs(ctx, func(*home.Job) bool { return false })
+	return a.listJobs(ctx, (*home.Table).Jobs)
 }
 
 // UnfinishedJobs is like Jobs, but omits the finished jobs of the job table.
 func (a *Backend) UnfinishedJobs(ctx context.Context) ([]control.Job, error) {
-	return a.listJobs(ctx, func(j *home.Job) bool { return !j.Ended().IsZero() })
+	return a.listJobs(ctx, (*home.Table).UnfinishedJobs)
 }
 
-func (a *Backend) listJobs(ctx context.Context, omit func(*home.Job) bool) ([]control.Job, error) {
+func (a *Backend) listJobs(ctx context.Context, jobsOf func(*home.Table) []*home.Job) ([]control.Job, error) {
 	all, members := []control.Job{}, a.members.Members()
 	if err := a.CheckReady(); err != nil {
 		return all, err
 	}
 	cores, shares := memberCoresFunc(members), a.jobShares(ctx, members)
-	jobs := slices.DeleteFunc(a.parts.Table.Jobs(), omit)
+	jobs := jobsOf(a.parts.Table)
 	all = slices.Grow(all, len(jobs))
 	a.parts.Failover.FindFormerOutput(ctx, jobs...)
 	for _, j := range jobs {

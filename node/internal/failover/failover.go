@@ -320,14 +320,11 @@ func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 	if f.Logs == nil {
 		return nil
 	}
-	heads, next := f.Logs.Heads()
-	for i, h := range heads {
-		if f.ownJob(h.Job) != nil {
-			continue
-		}
+	prefix := f.ID + "/"
+	for _, h := range f.Logs.HeadsWhere(func(job string) bool { return strings.HasPrefix(job, prefix) && f.ownJob(job) == nil }) {
 		v := viewHead(h)
-		if next[i] != "" {
-			v.State, v.Next = control.JobMoved, next[i]
+		if next := f.Logs.Next(h.Job); next != "" {
+			v.State, v.Next = control.JobMoved, next
 		} else {
 			v.Waits = f.Logs.WaitReason(h.Job)
 		}

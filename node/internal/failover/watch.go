@@ -365,7 +365,11 @@ func (f *Replicas) WithOrphans(all []control.Job) []control.Job {
 			all[i].Takeover, _ = f.Outlook(j.ID)
 		}
 	}
-	for _, s := range f.Logs.Statuses() {
+	f.mu.Lock()
+	watched := slices.Sorted(maps.Keys(f.watches))
+	f.mu.Unlock()
+	for _, job := range watched {
+		s, _ := f.Logs.Status(job)
 		isOrphan := s.IsElected && !s.Copy.Decided && !isListed[s.Head.Job]
 		if w := f.watchOf(s.Head.Job); isOrphan && w.obstacle != "" {
 			v := viewHead(s.Head)

@@ -162,12 +162,10 @@ func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
 func (n *Config) addJobsToReading(ctx context.Context, r *gauge.Reading, failed []FailedJob) {
 	open := make(map[uint64]func() control.Job)
 	var order []uint64
-	for _, j := range n.Table.Jobs() {
-		if j.Ended().IsZero() {
-			order, open[j.ID.Seq] = append(order, j.ID.Seq), func() control.Job {
-				c := j.Counts()
-				return control.Job{Name: j.Title, Runs: j.Name, Tasks: j.N, Done: c.Done, Failed: c.Failed}
-			}
+	for _, j := range n.Table.UnfinishedJobs() {
+		order, open[j.ID.Seq] = append(order, j.ID.Seq), func() control.Job {
+			c := j.Counts()
+			return control.Job{Name: j.Title, Runs: j.Name, Tasks: j.N, Done: c.Done, Failed: c.Failed}
 		}
 	}
 	for _, k := range n.Runs.Active() {
