@@ -182,7 +182,7 @@ chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real
 churn: ## a job with replicas loses its home node for good every two minutes, LOSSES (10) times, while workers come and go (root)
 	FILCH_CHURN=$(or $(LOSSES),10) $(GO) test -tags system -count=1 -v -timeout 0 -run TestChurn ./testbed/tests/chaos
 
-soak: ## one cluster ages through JOBS (10000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/tests/soak" has more variables (root; 40 minutes)
+soak: ## one cluster ages through JOBS (20000) mixed jobs from SEED while MEMBERS (one for 50 jobs) come and go; "go doc ./testbed/tests/soak" has more variables (root; 70 minutes)
 	FILCH_SOAK=$(or $(MODE),measure) FILCH_SOAK_SEED=$(SEED) FILCH_SOAK_JOBS="$(JOBS)" FILCH_SOAK_MEMBERS="$(MEMBERS)" FILCH_SOAK_DURATION="$(DURATION)" \
 		FILCH_SOAK_KINDS="$(KINDS)" FILCH_SOAK_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 ./testbed/tests/soak
 

@@ -33,7 +33,7 @@
 //	MODE      "measure" is the default. "check" skips the comparison with fresh nodes. "ci" also allows
 //	          minutes for every step, as a busy machine needs, and keeps no files unless it fails.
 //	SEED      the seed, 1 by default
-//	JOBS      the number of jobs, 10,000 by default
+//	JOBS      the number of jobs, 20,000 by default
 //	MEMBERS   the number of members that come and go, by default one for 50 jobs
 //	DURATION  a time, such as 5m, after which no further job starts
 //	KINDS     the kinds of jobs, such as run-carry,python; see plan_linux_test.go

@@ -26,7 +26,7 @@ var (
 	goroutines    = quantity{"goroutines", 1.2}
 	descriptors   = quantity{"descriptors", 1.2}
 	processCount  = quantity{"processes", 0}
-	totalMemory   = quantity{"memory, MB", 1.5}
+	totalMemory   = quantity{"memory, MB", 0}
 	privateMemory = quantity{"private memory, MB", 0}
 	idleCPU       = quantity{"idle CPU, ms/s", 1.3}
 	listingTime   = quantity{"filch jobs, ms", 2}

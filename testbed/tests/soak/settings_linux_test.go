@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	fullJobs       = 10_000
+	fullJobs       = 20_000
 	jobsPerMember  = 50
 	jobsPerRestart = 100
 	jobsAtOnce     = 10

@@ -15,7 +15,9 @@ const (
 	rejoinGoal = 5 * time.Second
 	// growthGoal is the highest ratio of a working node's memory at the end to its memory halfway. It exceeds 1 only
 	// because the samples vary with the jobs that happen to run.
-	growthGoal = 1.1
+	growthGoal = 1.05
+	// privateMemoryGoal is the most private memory of an idle node, in megabytes. It leaves half of a machine of 256 MB.
+	privateMemoryGoal = 128
 )
 
 // A memorySample is the memory of a working node when a part of the run was over.
@@ -62,6 +64,8 @@ func (s *soak) compare(fresh, aged map[string]footprint, memory memorySamples) {
 		for _, q := range quantities {
 			row(q, fresh[m.Name][q], aged[m.Name][q], q.missesGoal(fresh[m.Name], aged[m.Name]))
 		}
+		private := aged[m.Name][privateMemory]
+		fmt.Fprintf(table, "  bound on private memory, MB\t\t%.4g\t\t%v\t%s\n", private, privateMemoryGoal, verdict(private > privateMemoryGoal))
 		// In a shorter run, the node's histories are still filling up.
 		halfway, end := memory.median(m.Name, 0.45, 0.6), memory.median(m.Name, 0.85, 1)
 		grew := s.started.Load() >= fullJobs && end > growthGoal*halfway
