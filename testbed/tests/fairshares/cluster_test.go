@@ -29,10 +29,13 @@ const (
 type mix struct {
 	laptops [2]string
 	servers string
+	// inOneRack fixes the distance between all nodes with a label. Otherwise they derive it from round trips, which vary
+	// with this machine's load.
+	inOneRack bool
 }
 
 // uniform returns the mix in which every node runs the same binary.
-func uniform(program string) mix { return mix{[2]string{program, program}, program} }
+func uniform(program string) mix { return mix{laptops: [2]string{program, program}, servers: program} }
 
 // A cluster is five real nodes in a network namespace of their own. They share the file system.
 type cluster struct {
@@ -55,6 +58,9 @@ func startCluster(t *testing.T, m mix, gpus ...int) *cluster {
 	var join string
 	start := func(name, program string, workers int, flags ...string) *nodes.Process {
 		args := nodes.OwnMachine(t, program, "up", "--accept", "exec", "--no-mdns", "--workers", strconv.Itoa(workers))
+		if m.inOneRack {
+			args = append(args, "--label", "rack=lab")
+		}
 		p := nodes.At(t, space+"-"+name, space, addr, append(args, flags...)...)
 		p.Listen = fmt.Sprint(addr, ":", 7447+len(all))
 		join = cmp.Or(join, p.Start(t, join))

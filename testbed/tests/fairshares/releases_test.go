@@ -101,17 +101,18 @@ func compareMixes(t *testing.T, name, current, old string) {
 		mix     mix
 		workers [2]float64
 	}
+	// An old server works only for the nearer laptop, so the two clusters with old servers are comparable only at equal distances.
 	results := []result{
-		{name: "every node is old", mix: uniform(old)},
-		{name: "the first laptop is old", mix: mix{[2]string{old, current}, current}},
-		{name: "the second laptop is old", mix: mix{[2]string{current, old}, current}},
-		{name: "both laptops are old", mix: mix{[2]string{old, old}, current}},
-		{name: "the servers are old", mix: mix{[2]string{current, current}, old}},
+		{name: "every node is old", mix: mix{laptops: [2]string{old, old}, servers: old, inOneRack: true}},
+		{name: "the first laptop is old", mix: mix{laptops: [2]string{old, current}, servers: current}},
+		{name: "the second laptop is old", mix: mix{laptops: [2]string{current, old}, servers: current}},
+		{name: "both laptops are old", mix: mix{laptops: [2]string{old, old}, servers: current}},
+		{name: "the servers are old", mix: mix{laptops: [2]string{current, current}, servers: old, inOneRack: true}},
 	}
 	measured := t.Run("measure", func(t *testing.T) {
 		for i := range results {
 			t.Run(results[i].name, func(t *testing.T) {
-				t.Parallel()
+				takeSeat(t)
 				results[i].workers = compete(t, results[i].mix, load{home: 1, length: time.Second}, nil)
 			})
 		}

@@ -59,14 +59,19 @@ func selected(t *testing.T, name string) bool {
 // that they spend waiting for a core counts against the shares.
 var seats = make(chan struct{}, runtime.NumCPU()+1)
 
+// takeSeat makes a test parallel, and waits until its cluster may start.
+func takeSeat(t *testing.T) {
+	t.Parallel()
+	seats <- struct{}{}
+	t.Cleanup(func() { <-seats }) // after the cleanups that end the cluster
+}
+
 // sideBySide runs a selected case in parallel with the others.
 func sideBySide(t *testing.T, name string, test func(t *testing.T)) {
 	t.Helper()
 	if selected(t, name) {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			seats <- struct{}{}
-			t.Cleanup(func() { <-seats }) // after the cleanups that end the cluster
+			takeSeat(t)
 			test(t)
 		})
 	}
