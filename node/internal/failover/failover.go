@@ -154,29 +154,54 @@ func (f *Replicas) ChooseKeepers(ctx context.Context, t *core.Terms, k int, send
 // errSilent follows the name of a member that has not answered a ping.
 var errSilent = errors.New("does not answer")
 
-// chooseAnsweringKeepers pings the chosen members, and replaces those that do not answer. Gossip takes some seconds to
-// notice a failure, and a job starts as soon as a majority has stored it, so nothing else would reveal a dead member.
+// substituteDelay is how long the best members have to answer a ping before all other suitable members are pinged too.
+const substituteDelay = time.Second
+
+// chooseAnsweringKeepers chooses among the members that answer a ping. Gossip takes some seconds to notice a failure, and
+// a job starts as soon as a majority has stored it, so nothing else would reveal a dead member. The pings overlap, so
+// that several dead members take no longer than one.
 func (f *Replicas) chooseAnsweringKeepers(ctx context.Context, members []control.Member, t *core.Terms, k int, sender string) ([]string, error) {
-	var silent []string
-	isSilent := func(m control.Member) bool { return slices.Contains(silent, m.ID) }
-	for {
-		group, err := f.chooseKeepersAmong(slices.DeleteFunc(slices.Clone(members), isSilent), t, k, sender)
-		if err != nil {
-			for _, id := range silent {
-				err = fmt.Errorf("%w; %s %w", err, control.MemberNamed(members, id).Name, errSilent)
+	best, err := f.chooseKeepersAmong(members, t, k, sender)
+	if err != nil || k == 0 {
+		return nil, err
+	}
+	suitable := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool {
+		_, err := f.chooseKeepersAmong([]control.Member{m}, t, 1, sender)
+		return err != nil
+	})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan string, len(suitable)) // the ID of each member that answers, and "" for each other
+	for _, m := range suitable {
+		go func() {
+			isDue := slices.Contains(best, m.ID) || sleep(ctx, substituteDelay)
+			if isDue && f.answersPing(ctx, m.ID) {
+				answers <- m.ID
+			} else {
+				answers <- ""
 			}
-			return nil, err
-		}
-		numSilent := len(silent)
-		for i, a := range f.askAll(ctx, group, query{Kind: queryPing}) {
-			if a.err != nil && !errors.Is(a.err, copies.ErrNoQueries) {
-				silent = append(silent, group[i])
-			}
-		}
-		if len(silent) == numSilent || ctx.Err() != nil {
-			return group, context.Cause(ctx)
+		}()
+	}
+	hasAnswered := make(map[string]bool)
+	isSilent := func(m control.Member) bool { return !hasAnswered[m.ID] }
+	for range suitable {
+		hasAnswered[<-answers] = true
+		var group []string
+		if group, err = f.chooseKeepersAmong(slices.DeleteFunc(slices.Clone(suitable), isSilent), t, k, sender); err == nil {
+			return group, nil
 		}
 	}
+	for _, m := range suitable {
+		if isSilent(m) {
+			err = fmt.Errorf("%w; %s %w", err, m.Name, errSilent)
+		}
+	}
+	return nil, cmp.Or(context.Cause(ctx), err)
+}
+
+func (f *Replicas) answersPing(ctx context.Context, member string) bool {
+	err := f.ask(ctx, member, query{Kind: queryPing}).err
+	return err == nil || errors.Is(err, copies.ErrNoQueries)
 }
 
 func (f *Replicas) chooseKeepersAmong(members []control.Member, t *core.Terms, k int, sender string) ([]string, error) {

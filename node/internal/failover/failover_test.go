@@ -20,11 +20,12 @@ import (
 
 func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
-// A pingNetwork reaches every member except the one with the ID "dead".
+// A pingNetwork reaches every member except those whose IDs begin with "dead". Dials to them time out.
 type pingNetwork struct{ steal.Network }
 
-func (pingNetwork) Open(_ context.Context, member core.PeerID, _ string) (steal.Stream, error) {
-	if member == "dead" {
+func (pingNetwork) Open(ctx context.Context, member core.PeerID, _ string) (steal.Stream, error) {
+	if strings.HasPrefix(string(member), "dead") {
+		<-ctx.Done()
 		return nil, errors.New("no route")
 	}
 	return cannedStream{strings.NewReader("\x81\xa1q\xc4\x01\x80"), io.Discard}, nil // an empty answer in MessagePack
@@ -47,17 +48,21 @@ func openLogs(t *testing.T) *copies.Copies {
 	return logs
 }
 
-// TestADeadNodeGetsNoReplica has a member whose death gossip has not noticed yet.
+// TestADeadNodeGetsNoReplica has members whose deaths gossip has not noticed yet.
 func TestADeadNodeGetsNoReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var members []control.Member
-		for _, id := range []string{"dead", "a", "b"} {
+		for _, id := range []string{"dead1", "a", "dead2", "dead3", "b"} {
 			members = append(members, control.Member{ID: id, Name: id, State: control.StateAlive, Kinds: []string{"exec"}, Cores: 1})
 		}
 		replicas := &Replicas{Logs: openLogs(t), Members: func() []control.Member { return members }}
-		for count, want := range map[int]string{2: "[a b] <nil>", 3: "dead does not answer"} {
+		for count, want := range map[int]string{2: "[a b] <nil>", 3: "dead3 does not answer"} {
+			start := time.Now()
 			if got := fmt.Sprint(replicas.ChooseKeepers(t.Context(), new(core.Terms), count, "")); !strings.HasSuffix(got, want) {
 				t.Errorf("%d replicas: got %q, want %q", count, got, want)
+			}
+			if waited := time.Since(start); waited > 7*time.Second {
+				t.Errorf("%d replicas: the choice takes %v, so the client may give up", count, waited)
 			}
 		}
 	})
