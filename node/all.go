@@ -14,8 +14,8 @@ import (
 //
 //	total := sum.After(ctx, n, node.All(parts...)) // sum takes a slice
 //
-// Large results of After go directly to the node that runs the call, and the call prefers the node that has most of
-// their bytes. All itself starts no call and transfers nothing.
+// Large results of After go directly to the node that runs the call, and their transfers count when that node is
+// chosen. All itself starts no call and transfers nothing.
 //
 // The Future fails as soon as one of the futures fails, with that error. Neither a failure nor Cancel affects the other
 // futures.
