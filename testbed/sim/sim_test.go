@@ -179,6 +179,7 @@ func (w *world) story() string {
 // calm makes a cluster without faults or other work than the test's.
 func calm(seed uint64, nodes, cores int) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x52)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int)}
+	w.extraRand = rand.New(rand.NewPCG(seed, 0x53))
 	w.stepCore = newStepper("calm", seed)
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range nodes {
