@@ -32,6 +32,10 @@ func TestEveryEventIsSimulated(t *testing.T) {
 		if len(missing) == 0 {
 			break
 		}
+		var counts trustCounts
+		if playTrust(seed, &counts) == "" && counts.remoteStartsWithList > 0 {
+			delete(missing, "Trust")
+		}
 		worlds := []*world{newRunsWorld(seed, false, false), newWorld(seed, false)}
 		for _, theme := range themes {
 			worlds = append(worlds, newWorld(seed, false, theme...))
