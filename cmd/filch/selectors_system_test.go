@@ -19,6 +19,8 @@ func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
 			json.NewEncoder(w).Encode(control.Error{Message: message, Reason: reason})
 		}
 		switch home := r.URL.Query().Get("home"); {
+		case r.URL.Path == "/v1/nodes":
+			w.Write([]byte("{}")) // no member is restricted
 		case r.URL.Path != "/v1/jobs":
 			refuse(http.StatusNotFound, control.ReasonNotFound, r.URL.Path)
 		case home == "dead":
