@@ -16,7 +16,7 @@ run 'filch version'
 prints '^filch '
 
 run 'filch add'
-prints '^pc2 +joined.*whole machine' '^pc3 +joined.*whole machine'
+prints '^pc2 +joined.*can run your programs' '^pc3 +joined.*can run your programs'
 filch cordon laptop
 run 'cd '
 run 'filch run'

@@ -369,7 +369,7 @@ func describeAddedNode(n machines.Node, m control.Member) string {
 	}
 	switch {
 	case m.Files == control.FilesMachine:
-		text += "; with --carry it gets your whole machine"
+		text += "; with --carry it can run your programs"
 	case m.Files == control.FilesDirectory && !cannotMount(m):
 		text += "; with --carry it gets only the directory: " + m.FilesReason
 	}
