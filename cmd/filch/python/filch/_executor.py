@@ -57,6 +57,7 @@ class Executor(concurrent.futures.Executor):
     # BatchExecutor changes these.
     _script_mode = ScriptMode.MIRRORED
     _threads: int | None = None
+    _limits_queue = True
 
     def __init__(
         self,
@@ -151,7 +152,8 @@ class Executor(concurrent.futures.Executor):
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
         """Schedule fn(*args, **kwargs) with copies of the arguments. It blocks while 20,000 calls are waiting."""
         pool = self._usable_pool()
-        pool.wait_for_room()
+        if self._limits_queue:
+            pool.wait_for_room()
         future: concurrent.futures.Future[T] = concurrent.futures.Future()
         try:
             call = Call(self._function(pool, fn), pool.namespace.pack_arguments(args, kwargs), future)
@@ -212,6 +214,9 @@ class Executor(concurrent.futures.Executor):
 
 class BatchExecutor(Executor):
     """The executor of the joblib backend, which treats the script and the limit on threads as loky does."""
+
+    # joblib submits with a lock that its callbacks need on the pool's thread, so a wait for room would never end.
+    _limits_queue = False
 
     def __init__(self, threads: int | None, **options: Any) -> None:
         self._threads = threads

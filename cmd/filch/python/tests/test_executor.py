@@ -218,6 +218,15 @@ class Local(unittest.TestCase):
         with mock.patch.dict(os.environ, SEED="7"), joblib.parallel_backend("filch", n_jobs=2, **self.options):
             self.assertEqual(joblib.Parallel()([joblib.delayed(os.getenv)("SEED")]), ["7"])
 
+    @needs_cloudpickle
+    def test_joblib_may_dispatch_more_batches_than_the_queue_holds(self) -> None:
+        import joblib
+
+        importlib.import_module("filch.joblib")
+        with mock.patch("filch._pool.MAX_QUEUED_CALLS", 8), joblib.parallel_backend("filch", n_jobs=2, **self.options):
+            results = joblib.Parallel(batch_size=1, pre_dispatch="all")(joblib.delayed(abs)(k) for k in range(50))
+        self.assertEqual(results, list(range(50)))
+
 
 class Remote(Local):
     options = {"on": "n2"}
