@@ -338,6 +338,9 @@ func (g *download) fetchPieces(ctx context.Context) {
 
 // claimPiece chooses the next piece of the file to fetch from the home, and marks it as in flight. The caller holds mu.
 func (g *download) claimPiece() (p store.Piece, ok bool) {
+	if g.err != nil { // the caller would exit without releasing the piece
+		return p, false
+	}
 	n, from := g.numHashes, g.nextPiece
 	if !g.pinned {
 		n-- // hold back the file's last piece, so that its request can reuse the stream that delivers the hashes

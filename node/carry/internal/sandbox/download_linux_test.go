@@ -146,6 +146,22 @@ func TestADownloadThatWasStoppedBeforeItsFirstHashResumes(t *testing.T) {
 	}
 }
 
+// A piece that stayed claimed would never be fetched when the download starts again, and its readers would hang.
+func TestAFailedDownloadLeavesNoPieceClaimed(t *testing.T) {
+	f, _, dir, _ := shown(t, map[string]string{"small": "text"})
+	o, _, _ := seenBy(t, f)
+	entry := versionedEntry(filepath.Join(dir, "large"), &tree.Entry{Size: store.PieceSize + 1})
+	g := o.client.newDownload(&entry)
+	defer g.Close()
+	g.setPieceHash(nil, 0, store.Hash{1})
+	g.setPieceHash(nil, 1, store.Hash{2})
+	g.update(func() { g.err = wire.ErrChanged })
+	g.fetchPieces(t.Context())
+	if g.states[0] != pieceMissing {
+		t.Errorf("the first piece has the state %d, although nobody fetches it", g.states[0])
+	}
+}
+
 func TestAFileThatIsLargerThanTheDiskIsNotFetched(t *testing.T) {
 	zeros, data := make([]byte, 2*store.PieceSize), make([]byte, 2*store.PieceSize)
 	rand.NewChaCha8([32]byte{3}).Read(data)
