@@ -383,7 +383,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	_, wasCached := o.client.knownHashes(&f)
 	g := o.client.newDownload(&f)
 	g.start()
-	if isSparse { // Seek needs all hashes to find its holes
+	if isSparse { // Seek needs all hashes to find its holes, and pausingHome.Open relies on this wait
 		if err := g.runUntil(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
 			g.Close()
 			if isDiskFull(err) {

@@ -49,17 +49,10 @@ func (h *pausingHome) Look(ctx context.Context, at string) (e tree.Entry, err er
 	return e, err
 }
 
-// Open implements files.Home.
+// Open implements files.Home. A file whose contents a snapshot lacks is one large hole, and machineClient.Open waits for
+// the hashes of a sparse file, so it notices the lack even if the file would be read while it arrives.
 func (h *pausingHome) Open(ctx context.Context, at string, e *tree.Entry) (c files.Contents, err error) {
-	err = h.untilAnswered(ctx, at, func() (err error) {
-		c, err = h.machineClient.Open(ctx, at, e)
-		if g, ok := c.(*download); ok && err == nil { // the first hash shows that the home has the contents
-			if err = g.runUntil(ctx, func() bool { return g.numHashes > 0 }); err != nil {
-				g.Close()
-			}
-		}
-		return err
-	})
+	err = h.untilAnswered(ctx, at, func() (err error) { c, err = h.machineClient.Open(ctx, at, e); return err })
 	return c, err
 }
 

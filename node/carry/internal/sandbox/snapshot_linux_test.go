@@ -185,6 +185,29 @@ func testASnapshotGrowsWhileItsMachineIsThere(t *testing.T) {
 	}
 }
 
+// A command can pause only in Open, so Open must notice that a file is unavailable even if it would be read while it arrives.
+func TestOpeningALargeFileThatTheSnapshotLacksFails(t *testing.T) {
+	large := strings.Repeat("x", store.PieceSize+1)
+	for name, want := range map[string]error{".local/lib/tool/large": snapshot.ErrAway, "private": machine.ErrWithheld} {
+		l := newLaptop(t, map[string]string{"project/in": "input", name: large})
+		client, _, _ := seenBy(t, l.snapshot(t))
+		home := &pausingHome{machineClient: client, view: new(view.View)} // without commands, it does not repeat requests
+		at := filepath.Join(l.home, name)
+		entry, err := home.Look(t.Context(), at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.off.Store(true)
+		file, err := home.Open(t.Context(), at, &entry)
+		if err == nil {
+			file.Close()
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("opening %s returned %v, want %v", name, err, want)
+		}
+	}
+}
+
 // TestResultsAreTakenTwice: by the snapshot, so that later commands see them, and by the machine when that is back. What was edited there meanwhile stays.
 func TestResultsAreTakenTwice(t *testing.T) {
 	l := newLaptop(t, map[string]string{"project/in": "input", "project/both": "before", "project/gone": "x"})
