@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -95,6 +96,20 @@ func TestNoJobStarvesInAMixedCluster(t *testing.T) {
 	})
 }
 
+// withoutShares matches the releases that know no shares between home nodes. Their servers ask the node that reports
+// the longest queue.
+var withoutShares = regexp.MustCompile("f7fa2dc|5404487|331f348")
+
+// jobsWithEqualQueues returns two jobs between which servers without shares divide themselves evenly, because the job
+// that falls behind has the longer queue. A node queues only 512 to 1,024 tasks of a larger run, so the division would
+// depend on when it has last refilled its queue.
+func jobsWithEqualQueues() (first, second load) {
+	const tasks = (allWorkers - laptopWorkers) * int((settling+window)/time.Second) // as many as a job could finish
+	first = load{length: time.Second, tasks: tasks + allWorkers*int(headStart/time.Second)}
+	second = load{home: 1, length: time.Second, tasks: tasks}
+	return first, second
+}
+
 func compareMixes(t *testing.T, name, current, old string) {
 	type result struct {
 		name    string
@@ -113,7 +128,11 @@ func compareMixes(t *testing.T, name, current, old string) {
 		for i := range results {
 			t.Run(results[i].name, func(t *testing.T) {
 				takeSeat(t)
-				results[i].workers = compete(t, results[i].mix, load{home: 1, length: time.Second}, nil)
+				first, second := largeJob, load{home: 1, length: time.Second}
+				if results[i].mix.servers == old && withoutShares.MatchString(name) {
+					first, second = jobsWithEqualQueues()
+				}
+				results[i].workers = compete(t, results[i].mix, first, second, nil)
 			})
 		}
 	})

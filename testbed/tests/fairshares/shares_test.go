@@ -77,12 +77,15 @@ func sideBySide(t *testing.T, name string, test func(t *testing.T)) {
 	}
 }
 
-// compete runs a large job of one-second tasks at the first laptop and then the second job beside it. It returns the
-// mean number of workers that each held. If fault is not nil, it happens to the cluster as the second job arrives.
-func compete(t *testing.T, m mix, second load, fault func(*testing.T, *cluster)) (workers [2]float64) {
+// largeJob is a job of one-second tasks at the first laptop.
+var largeJob = load{length: time.Second, tasks: 5000}
+
+// compete runs the first job and then the second job beside it. It returns the mean number of workers that each held.
+// If fault is not nil, it happens to the cluster as the second job arrives.
+func compete(t *testing.T, m mix, first, second load, fault func(*testing.T, *cluster)) (workers [2]float64) {
 	t.Helper()
 	c := startCluster(t, m)
-	runs := []*run{c.start(t, load{length: time.Second, tasks: 5000})}
+	runs := []*run{c.start(t, first)}
 	time.Sleep(headStart)
 	arrival := uptime(t)
 	runs = append(runs, c.start(t, second))
@@ -128,7 +131,7 @@ func TestRealNodesShareTheClusterFairly(t *testing.T) {
 			{"a server is stopped", load{home: 1, length: time.Second}, stopServer, [2]float64{6, 6}},
 		} {
 			sideBySide(t, c.name, func(t *testing.T) {
-				got := compete(t, uniform(program), c.second, c.fault)
+				got := compete(t, uniform(program), largeJob, c.second, c.fault)
 				t.Logf("RESULT %s: %.1f : %.1f workers, ideally %g : %g", c.name, got[0], got[1], c.ideal[0], c.ideal[1])
 				for i := range got {
 					if math.Abs(got[i]-c.ideal[i]) > tolerance {
