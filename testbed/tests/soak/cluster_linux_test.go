@@ -5,7 +5,6 @@ package soak
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -43,17 +42,18 @@ type cluster struct {
 	tempDir  string // the temporary directory of users and their nodes
 }
 
-// startCluster starts the long-lived nodes. It runs inside [spaces.Isolated].
-func startCluster(t *testing.T, evidence *evidence, filch, program string) *cluster {
+// startCluster starts the long-lived nodes, with a prefix before their names and addresses from 10.99.0.firstHost. It runs
+// inside [spaces.Isolated], after prepareFiles.
+func startCluster(t *testing.T, evidence *evidence, prefix string, firstHost int) *cluster {
 	c := &cluster{tempDir: t.TempDir()}
-	prepareFiles(t, filch, program)
 	memoryGroup, cpuGroup := spaces.NewMemoryGroup(t, smallMemory), spaces.NewCPUGroup(t)
 	steady.Needs(t, steady.Feature("writable cgroups for memory and cpu", memoryGroup != "" && cpuGroup != ""))
 	cpuGroup.Limit(t, slowCores)
-	mountSmallDisk(t, "small")
+	mountSmallDisk(t, prefix+"small")
 
 	add := func(name string, args []string) {
-		address := fmt.Sprint("10.99.0.", 10+len(c.machines))
+		name = prefix + name
+		address := fmt.Sprint("10.99.0.", firstHost+len(c.machines))
 		spaces.Add(t, name, address)
 		m := newMachine(name, name, address, append(args, "--label", "stays=yes"))
 		c.join = cmp.Or(c.join, m.start(t, c.join))
@@ -64,13 +64,12 @@ func startCluster(t *testing.T, evidence *evidence, filch, program string) *clus
 		})
 	}
 	add("home", afterSteps([]string{hide(laptopUserDir), c.asUser(homeUserDir)}, server("home")))
-	add("small", onWorker(t, "small", server("a"), enterGroup(memoryGroup)))
-	add("slow", onWorker(t, "slow", server("a"), enterGroup(string(cpuGroup))))
-	add("fast", onWorker(t, "fast", server("b")))
-	add("caller", onWorker(t, "caller", []string{programPath, "--label", "pool=b"}))
-	add("callee", onWorker(t, "callee", []string{programPath, "--label", "pool=b"}))
+	add("small", onWorker(t, prefix+"small", server("a"), enterGroup(memoryGroup)))
+	add("slow", onWorker(t, prefix+"slow", server("a"), enterGroup(string(cpuGroup))))
+	add("fast", onWorker(t, prefix+"fast", server("b")))
+	add("caller", onWorker(t, prefix+"caller", []string{programPath, "--label", "pool=b"}))
+	add("callee", onWorker(t, prefix+"callee", []string{programPath, "--label", "pool=b"}))
 	add("laptop", c.laptop(t))
-	must(t, os.WriteFile(joinFile, []byte(c.join+"\n"), 0o600))
 	for _, m := range c.machines {
 		must(t, eventually(steady.Patience, func() error { return m.sees(c.machines...) }))
 	}

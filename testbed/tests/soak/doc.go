@@ -20,6 +20,7 @@
 //
 // The test reports each wrong result, refusal, crash, job that waits beside an idle node, and core that stays occupied.
 // It continues after a fault, so that one run shows all of them. Finally it compares each idle node with its fresh state.
+// Idle CPU and the time of "filch jobs" are compared with the node's twin in a second cluster, which has never worked.
 // A node's memory is its resident set plus the private memory of its other processes, which share its program.
 //
 // The test names a directory in which it keeps the nodes' logs, a log of its own events, and samples of memory. The

@@ -16,6 +16,9 @@ const (
 	idleWindow = 2 * time.Minute
 )
 
+// twinPrefix begins the names of the nodes that never work.
+const twinPrefix = "twin-"
+
 // A quantity is a row of the final table.
 type quantity struct {
 	name string
@@ -37,6 +40,10 @@ var (
 // A footprint holds the measurements of an idle node.
 type footprint map[quantity]float64
 
+// isTime reports whether the quantity depends on the machine's speed. That can change by a factor of two during a run, so
+// a node is compared with its twin at the same moment, and not with its own past.
+func (q quantity) isTime() bool { return q == idleCPU || q == listingTime }
+
 func (q quantity) missesGoal(fresh, aged footprint) bool {
 	return q.goal > 0 && aged[q] > q.goal*fresh[q]
 }
@@ -52,10 +59,11 @@ func (s *soak) measureSize(m *machine) footprint {
 	return size
 }
 
-// measureIdle returns the footprints of the idle nodes, by name.
+// measureIdle returns the footprints of the idle nodes and their twins, by name.
 func (s *soak) measureIdle() map[string]footprint {
 	footprints := make(map[string]footprint)
-	for _, m := range s.machines {
+	machines := slices.Concat(s.machines, s.twins.machines)
+	for _, m := range machines {
 		footprints[m.Name] = s.measureSize(m)
 	}
 	processes := readProcesses()
@@ -67,13 +75,17 @@ func (s *soak) measureIdle() map[string]footprint {
 	for pid := range before {
 		used[pid] = max(0, cpuTime(pid)-before[pid]) // the process may have ended
 	}
-	for _, m := range s.machines {
+	for _, m := range machines {
 		for _, pid := range processes.family(m) {
 			footprints[m.Name][idleCPU] += 1000 * used[pid].Seconds() / idleWindow.Seconds()
 		}
 	}
-	for _, m := range s.machines { // last, because a listing disturbs other nodes too
-		footprints[m.Name][listingTime] = 1000 * s.timeListing(m).Seconds()
+	for i := range s.machines { // last, because a listing disturbs other nodes too
+		for _, m := range []*machine{s.machines[i], s.twins.machines[i]} {
+			measured := footprints[m.Name]
+			measured[listingTime] = 1000 * s.timeListing(m).Seconds()
+			s.evidence.note("%s idles at %.2f ms/s, and lists its jobs in %.1f ms", m.Name, measured[idleCPU], measured[listingTime])
+		}
 	}
 	return footprints
 }

@@ -24,6 +24,7 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 type soak struct {
 	settings
 	*cluster
+	twins    *cluster // an equal cluster that never works; nil unless the mode is modeMeasure
 	t        *testing.T
 	evidence *evidence
 
@@ -46,7 +47,9 @@ func TestSoak(t *testing.T) {
 	}
 	spaces.Isolated(t, settings.duration+20*time.Minute, func(t *testing.T, programs []string) {
 		s := &soak{settings: settings, t: t, evidence: newEvidence(t, settings.mode != modeCI)}
-		s.cluster = startCluster(t, s.evidence, cmp.Or(settings.binary, programs[len(programs)-1]), programs[0])
+		prepareFiles(t, cmp.Or(settings.binary, programs[len(programs)-1]), programs[0])
+		s.cluster = startCluster(t, s.evidence, "", 10)
+		must(t, os.WriteFile(joinFile, []byte(s.join+"\n"), 0o600))
 		s.run()
 	}, packages...)
 }
@@ -54,6 +57,7 @@ func TestSoak(t *testing.T) {
 func (s *soak) run() {
 	var fresh map[string]footprint
 	if s.mode == modeMeasure {
+		s.twins = startCluster(s.t, s.evidence, twinPrefix, 30)
 		time.Sleep(startUpTime)
 		fresh = s.measureIdle()
 	}

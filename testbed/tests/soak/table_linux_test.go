@@ -62,7 +62,11 @@ func (s *soak) compare(fresh, aged map[string]footprint, memory memorySamples) {
 		}
 		fmt.Fprintf(table, "%s\tfresh\taged\tratio\tgoal\t\n", m.Name)
 		for _, q := range quantities {
-			row(q, fresh[m.Name][q], aged[m.Name][q], q.missesGoal(fresh[m.Name], aged[m.Name]))
+			baseline := fresh[m.Name]
+			if q.isTime() {
+				baseline = aged[twinPrefix+m.Name]
+			}
+			row(q, baseline[q], aged[m.Name][q], q.missesGoal(baseline, aged[m.Name]))
 		}
 		private := aged[m.Name][privateMemory]
 		fmt.Fprintf(table, "  bound on private memory, MB\t\t%.4g\t\t%v\t%s\n", private, privateMemoryGoal, verdict(private > privateMemoryGoal))
