@@ -27,6 +27,7 @@ func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 		AnswerMember: func(from string, query []byte) []byte { return w.failover.Answer(from, query) },
 		CheckTaker:   func(member, job string) error { return w.failover.CheckTaker(member, job) },
 		Redact:       failover.Redact,
+		IsAlive:      n.members.IsAlive,
 	})
 	if err == nil {
 		w.files.UseReplicas(w.replicas)

@@ -59,6 +59,9 @@ type Config struct {
 	CheckTaker func(member, job string) error
 	// Redact returns the part of a log's metadata that another member may see. If it is nil, members see all of it.
 	Redact func(member string, head Head) Head
+	// IsAlive reports whether a member seems to be working. A member that is not gets the records that it lacks of finished
+	// jobs only after its return. If IsAlive is nil, every member is tried.
+	IsAlive func(member string) bool
 }
 
 const (

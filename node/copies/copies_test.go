@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // A cluster is some nodes with a network in memory and disks in a folder.
 type cluster struct {
-	clockReads atomic.Int64
+	clockReads, failedDials atomic.Int64
 
 	t     *testing.T
 	dir   string
@@ -74,6 +74,7 @@ func (n wire) Open(_ context.Context, to core.PeerID, _ string) (steal.Stream, e
 	defer n.w.mu.Unlock()
 	f := n.w.serves[string(to)]
 	if f == nil || n.w.down[string(to)] || n.w.down[n.self] {
+		n.w.failedDials.Add(1)
 		return nil, errors.New("no route")
 	}
 	r1, w1 := io.Pipe()
@@ -101,6 +102,11 @@ func (w *cluster) boot(name string) (c *Copies, stop func()) {
 	c, err := Open(Config{
 		Self: name, Dir: filepath.Join(w.dir, name), Network: wire{w, name}, Clock: clock,
 		Log: slog.New(slog.DiscardHandler), Accepts: true, Name: func(id string) string { return id }, Until: func(uint64, time.Duration) {},
+		IsAlive: func(member string) bool {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return !w.down[member]
+		},
 	})
 	if err != nil {
 		w.t.Fatal(err)

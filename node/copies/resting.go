@@ -28,23 +28,25 @@ func (l *Log) startReplicating(i int) {
 }
 
 // retryFinishedLogs periodically sends the records of finished jobs to the members that lack them, until Run ends. A
-// member that is silent may be gone for good, so it gets only one request in each round.
+// member that is silent may be gone for good, so it gets only one request in each round, and none unless it seems alive.
 func (c *Copies) retryFinishedLogs() {
 	for range again.Every(c.ctx, finishedRetryInterval) {
 		c.contactsMu.Lock()
 		heard := c.heardSinceRetry
 		c.heardSinceRetry = make(map[string]bool)
 		c.contactsMu.Unlock()
-		asked := make(map[string]bool)
+		considered := make(map[string]bool)
 		for key := range c.laggingLogs.Range {
 			l, isLagging := key.(*Log), false
 			l.mu.Lock()
 			for i, member := range l.file.head.Members {
-				isLagging = isLagging || l.isLagging(i)
-				if l.isLagging(i) && (heard[member] || !asked[member]) {
-					asked[member] = true
+				if !l.isLagging(i) {
+					continue
+				}
+				if heard[member] || !considered[member] && c.seemsAlive(member) {
 					l.startReplicating(i)
 				}
+				isLagging, considered[member] = true, true
 			}
 			if l.closed || !isLagging {
 				c.laggingLogs.Delete(l)
@@ -53,6 +55,8 @@ func (c *Copies) retryFinishedLogs() {
 		}
 	}
 }
+
+func (c *Copies) seemsAlive(member string) bool { return c.IsAlive == nil || c.IsAlive(member) }
 
 // IsResting reports whether Log.Rest has been called for one of this node's jobs.
 func (c *Copies) IsResting(job string) bool {

@@ -49,6 +49,11 @@ func TestFinishedJobsHaveNoGoroutinesAndStayReplicated(t *testing.T) {
 		if dump := string(stacks[:runtime.Stack(stacks, true)]); strings.Contains(dump, "copies.(*Log).") {
 			t.Errorf("finished jobs still have goroutines:\n%s", dump)
 		}
+		w.failedDials.Store(0)
+		time.Sleep(time.Hour)
+		if dials := w.failedDials.Load(); dials > 0 {
+			t.Errorf("finished jobs dialled a failed member %d times in an hour", dials)
+		}
 
 		w.cut("C", false)
 		time.Sleep(2 * finishedRetryInterval)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
@@ -75,7 +76,8 @@ func (f *Replicas) checkResults(ctx context.Context, head copies.Head) (pause ti
 // The job may have moved while this node was cut off, which goes unnoticed because a finished job sends no heartbeats. Or
 // the results were fetched from a former home node while this node was off, and it has rebuilt them in a takeover.
 func (f *Replicas) freeObsoleteResults(ctx context.Context, j *home.Job, head copies.Head) {
-	if next, _ := f.Logs.Successor(ctx, head.Job, head.Members); next != "" {
+	alive := slices.DeleteFunc(slices.Clone(head.Members), func(member string) bool { return !f.isAlive(member) })
+	if next, _ := f.Logs.Successor(ctx, head.Job, alive); next != "" {
 		f.Logs.NoteSuccessor(head.Job, next)
 		return
 	}

@@ -97,9 +97,9 @@ func (f *Replicas) Run(ctx context.Context) error {
 		var orphans []copies.Status
 		for home, replicas := range logs.byHome {
 			silence := f.Logs.Silence(home).For
-			if silence >= replicas.shortestDelay/pingsPerDelay {
+			if silence >= replicas.shortestDelay/pingsPerDelay && f.isAlive(home) {
 				startChore(home, func() time.Duration {
-					f.pingIfAlive(ctx, home)
+					f.ask(ctx, home, query{Kind: queryPing})
 					return choreInterval
 				})
 			}
@@ -139,12 +139,6 @@ func (s *choreSchedule) endPauses() {
 	defer s.mu.Unlock()
 	now := time.Now()
 	maps.DeleteFunc(s.pausedUntil, func(_ string, until time.Time) bool { return !until.IsZero() && !now.Before(until) })
-}
-
-func (f *Replicas) pingIfAlive(ctx context.Context, node string) {
-	if f.isAlive(node) {
-		f.ask(ctx, node, query{Kind: queryPing})
-	}
 }
 
 // startAttempts starts the attempts that are due for the given replicas, and forgets the watches of all others.
