@@ -27,10 +27,7 @@ func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
 	if away, err := s.forward(w, r, q.Get("home")); away || err != nil {
 		return err
 	}
-	jobs, err := s.jobs.Jobs(r.Context())
-	if q.Has("only") {
-		jobs = selectJobs(jobs, strings.Split(q.Get("only"), ","))
-	}
+	jobs, err := s.selectJobs(r.Context(), q)
 	all := Jobs{Jobs: jobs, Left: s.jobs.Left(), Room: s.jobs.Room()}
 	if sender := s.senderFor(r); sender != nil && err == nil && q.Get("sent") == "true" {
 		all.Sent, all.Unreported = sender.SentJobs(r.Context())
@@ -38,13 +35,26 @@ func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, all, err)
 }
 
-// selectJobs returns the jobs that have one of the given IDs, each of which may lack its home node.
-func selectJobs(jobs []Job, ids []string) []Job {
+// A jobSelector is a Backend that can skip most of the jobs whose START.NUMBER is not wanted.
+type jobSelector interface {
+	SelectedJobs(ctx context.Context, isWanted map[string]bool) ([]Job, error)
+}
+
+// selectJobs returns the jobs that a query asks for. Each ID in its parameter "only" may lack the home node.
+func (s *Server) selectJobs(ctx context.Context, query url.Values) (jobs []Job, err error) {
+	if !query.Has("only") {
+		return s.jobs.Jobs(ctx)
+	}
 	isWanted := make(map[string]bool)
-	for _, id := range ids {
+	for id := range strings.SplitSeq(query.Get("only"), ",") {
 		isWanted[withoutHome(id)] = true
 	}
-	return slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return !isWanted[withoutHome(j.ID)] })
+	if b, ok := s.backend.(jobSelector); ok {
+		jobs, err = b.SelectedJobs(ctx, isWanted)
+	} else {
+		jobs, err = s.jobs.Jobs(ctx)
+	}
+	return slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return !isWanted[withoutHome(j.ID)] }), err
 }
 
 // withoutHome returns the part START.NUMBER of a job's ID.

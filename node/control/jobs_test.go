@@ -321,3 +321,22 @@ func TestASubmissionWithoutAnAnswer(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+// selective is a node that must not be asked for all of its jobs.
+type selective struct{ fake }
+
+func (selective) Jobs(context.Context) ([]Job, error) {
+	return nil, &Error{Status: http.StatusInternalServerError, Message: "all jobs were described"}
+}
+
+func (selective) SelectedJobs(context.Context, map[string]bool) ([]Job, error) {
+	return []Job{{ID: "n/1.2"}, {ID: "n/1.3", State: JobLost}}, nil
+}
+
+func TestOnlyTheRequestedJobsAreDescribed(t *testing.T) {
+	w := httptest.NewRecorder()
+	NewServer(selective{}, nil).Handler(nil).ServeHTTP(w, httptest.NewRequest("GET", "/v1/jobs?only=1.2", nil))
+	if body := w.Body.String(); !strings.Contains(body, "n/1.2") || strings.Contains(body, "n/1.3") {
+		t.Errorf("the answer is %s, want only job 1.2", body)
+	}
+}

@@ -128,13 +128,30 @@ func (a *Backend) UnfinishedJobs(ctx context.Context) ([]control.Job, error) {
 	return a.listJobs(ctx, (*home.Table).UnfinishedJobs)
 }
 
+// SelectedJobs is like Jobs, but omits the jobs of the job table whose START.NUMBER is not wanted.
+func (a *Backend) SelectedJobs(ctx context.Context, isWanted map[string]bool) ([]control.Job, error) {
+	isWantedSeq := make(map[uint64]bool)
+	for id := range isWanted {
+		if seq, ok := apiview.ParseSeq(id); ok {
+			isWantedSeq[seq] = true
+		}
+	}
+	return a.listJobs(ctx, func(t *home.Table) []*home.Job {
+		return slices.DeleteFunc(t.Jobs(), func(j *home.Job) bool { return !isWantedSeq[j.ID.Seq] })
+	})
+}
+
 func (a *Backend) listJobs(ctx context.Context, jobsOf func(*home.Table) []*home.Job) ([]control.Job, error) {
-	all, members := []control.Job{}, a.members.Members()
+	all := []control.Job{}
 	if err := a.CheckReady(); err != nil {
 		return all, err
 	}
-	cores, shares := memberCoresFunc(members), a.jobShares(ctx, members)
 	jobs := jobsOf(a.parts.Table)
+	var members []control.Member // only unfinished jobs need them
+	if slices.ContainsFunc(jobs, func(j *home.Job) bool { return j.Ended().IsZero() }) {
+		members = a.members.Members()
+	}
+	cores, shares := memberCoresFunc(members), a.jobShares(ctx, members)
 	all = slices.Grow(all, len(jobs))
 	a.parts.Failover.FindFormerOutput(ctx, jobs...)
 	for _, j := range jobs {
@@ -182,8 +199,9 @@ func (a *Backend) Job(ctx context.Context, name string, from, most int) (control
 	}
 	a.parts.Failover.FindFormerOutput(ctx, j)
 	d := control.JobDetail{Job: a.ViewJob(j), Page: []control.Task{}}
-	members := a.members.Members()
+	var members []control.Member
 	if d.Ended == nil {
+		members = a.members.Members()
 		d.Share = a.JobShare(ctx, members, j.ID)
 	}
 	a.addProgress(ctx, j, &d.Job, members, memberCoresFunc(members))
