@@ -52,8 +52,19 @@ func (m Member) Lacks(f feature.Feature) bool { return m.Record != nil && !m.Evi
 func (c *Cluster) Members() []Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.exportMembers(c.stateMachine.Members())
+}
+
+// MembersNamed is like Members, but returns only the members that have announced the given name.
+func (c *Cluster) MembersNamed(name string) []Member {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.exportMembers(c.stateMachine.MembersNamed(name))
+}
+
+// exportMembers converts and sorts the members that have not been expelled. c.mu must be held.
+func (c *Cluster) exportMembers(known []core.Member) []Member {
 	now := c.now()
-	known := c.stateMachine.Members()
 	all := make([]Member, 0, len(known))
 	ring := c.keys.Load().Ring
 	for _, m := range known {

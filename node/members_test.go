@@ -33,3 +33,20 @@ func TestANewMemberIsKnownByItsName(t *testing.T) {
 		}
 	})
 }
+
+// TestNamingAMemberDoesNotDescribeAll guards listings of tasks in an old cluster, which knows hundreds of departed members.
+func TestNamingAMemberDoesNotDescribeAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		view := inMemory(t, memnet.New(1), 8)[0].members
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		all := testing.AllocsPerRun(10, func() { view.Members() })
+		for _, m := range view.Members() {
+			var name string
+			one := testing.AllocsPerRun(10, func() { name = view.NameOf(m.ID) })
+			if name != m.Name || one > all/2 {
+				t.Errorf("%s is called %s after %v allocations, and describing all members takes %v", m.Name, name, one, all)
+			}
+		}
+	})
+}

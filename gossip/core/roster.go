@@ -311,5 +311,18 @@ func (m *Machine) Members() []Member {
 	return all
 }
 
+// MembersNamed is like Members, but returns only the members whose Record has the given name.
+func (m *Machine) MembersNamed(name string) (named []Member) {
+	if m.self.record.Name == name {
+		named = append(named, m.selfAsMember())
+	}
+	for _, p := range m.roster.byID {
+		if p.record != nil && p.record.Name == name {
+			named = append(named, m.snapshot(p))
+		}
+	}
+	return named
+}
+
 // Present returns how many members are alive or suspect, this node included.
 func (m *Machine) Present() int { return len(m.roster.present) + 1 }

@@ -115,7 +115,7 @@ func (s *snapshotStore) describeHeld(away *command.Away, v *control.Job) {
 		return
 	}
 	v.Results, v.ResultsHeld = 0, v.Results
-	if feature.HeldResults.MissingFrom(control.MemberNamed(s.config.Members(), away.Node).Features) {
+	if feature.HeldResults.MissingFrom(s.config.Member(away.Node).Features) {
 		v.Waits = feature.HeldResults.Refusal(away.Name).Error()
 	}
 }

@@ -77,9 +77,13 @@ type Config struct {
 	Homes     Homes
 
 	Members func() []control.Member
-	NameOf  func(id string) string    // returns the name of a member for messages
-	Tell    func(...core.Event) error // passes events to the scheduler
-	Go      func(func())              // starts a goroutine that the node waits for when it closes
+	Member  func(id string) control.Member // returns the zero Member for an unknown ID
+	NameOf  func(id string) string         // returns the name of a member for messages
+	// NameAmong is like NameOf, for a caller that already has the list of members.
+	NameAmong func(members []control.Member, id string) string
+
+	Tell func(...core.Event) error // passes events to the scheduler
+	Go   func(func())              // starts a goroutine that the node waits for when it closes
 	// OnActivity, if not nil, is called when the result of Files.InUse may have changed. It must not block.
 	OnActivity func()
 }

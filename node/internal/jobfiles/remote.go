@@ -87,7 +87,7 @@ func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
 		}
 		return n.Homes.KnownSuccessor(id)
 	}
-	l.Sent = sentjobs.Open(sentjobs.Config{ID: n.ID, Dir: n.Dir, Log: n.Log, Members: n.Members, NameOf: n.NameOf, Follow: follow, JobsAt: l.jobsAt})
+	l.Sent = sentjobs.Open(sentjobs.Config{ID: n.ID, Dir: n.Dir, Log: n.Log, Members: n.Members, NameAmong: n.NameAmong, Follow: follow, JobsAt: l.jobsAt})
 	return l
 }
 
@@ -146,11 +146,13 @@ func (l *RemoteJobs) pollLoop(ctx context.Context) {
 		// Each job is polled in its own goroutine, so that a slow or unreachable home node does not delay other jobs.
 		l.find(func(j *remoteJob) bool {
 			if j.header != nil && j.fetchMu.TryLock() {
+				if j.Fetched.Held > 0 && time.Since(j.lastPoll) <= heldPollInterval {
+					j.fetchMu.Unlock()
+					return false
+				}
 				asking.Go(func() {
 					defer j.fetchMu.Unlock()
-					if j.Fetched.Held == 0 || time.Since(j.lastPoll) > heldPollInterval {
-						_ = l.poll(ctx, j, pollInBackground) // the error is recorded in j.pollError
-					}
+					_ = l.poll(ctx, j, pollInBackground) // the error is recorded in j.pollError
 				})
 			} else if j.isRerunDue() && j.resendMu.TryLock() {
 				asking.Go(func() {
@@ -282,12 +284,9 @@ func isJobUnknown(err error) bool {
 // unreachable or no longer has it, queryHome searches for the node that has taken it over.
 func (l *RemoteJobs) queryHome(ctx context.Context, j *remoteJob, urgent bool) (home homeClient, d control.JobDetail, err error) {
 	for range copies.MaxMoves {
-		members := l.config.Members()
-		homeAlive := slices.ContainsFunc(members, func(m control.Member) bool {
-			return m.ID == copies.HomeOf(j.currentID()) && m.State == control.StateAlive
-		})
+		homeAlive := l.config.Member(copies.HomeOf(j.currentID())).State == control.StateAlive
 		due := urgent || time.Since(j.lastSuccessorSearch) > successorSearchInterval
-		if !homeAlive && due && l.findSuccessor(ctx, j, members) {
+		if !homeAlive && due && l.findSuccessor(ctx, j) {
 			continue
 		}
 		if home, err = l.homeClientFor(j.currentID()); err != nil {
@@ -295,7 +294,7 @@ func (l *RemoteJobs) queryHome(ctx context.Context, j *remoteJob, urgent bool) (
 		}
 		d, err = home.job(ctx, j.currentID())
 		forgotten := isJobUnknown(err)
-		if (forgotten || err != nil && homeAlive && due) && l.findSuccessor(ctx, j, members) {
+		if (forgotten || err != nil && homeAlive && due) && l.findSuccessor(ctx, j) {
 			continue
 		}
 		if forgotten && (j.Copies == 0 || j.replicaNodes == nil) {
@@ -308,13 +307,13 @@ func (l *RemoteJobs) queryHome(ctx context.Context, j *remoteJob, urgent bool) (
 
 // findSuccessor asks the members whether a replicated job has been taken over. If so, it records the job's new ID and
 // returns true.
-func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []control.Member) bool {
+func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob) bool {
 	logs := l.files.snapshots.replicaLogs
 	if j.Copies == 0 || logs == nil {
 		return false
 	}
 	asked := []string{}
-	for _, m := range members {
+	for _, m := range l.config.Members() {
 		mayKnow := !m.Restricted && (j.replicaNodes == nil || slices.Contains(j.replicaNodes, m.ID))
 		if !m.Self && m.State == control.StateAlive && mayKnow {
 			asked = append(asked, m.ID)
@@ -444,7 +443,7 @@ func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJo
 	latest := l.config.Homes.Follow(id) // the record may skip id if the job has moved again
 	for _, j := range all {
 		j.fetchMu.Lock()
-		for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j, l.config.Members()); i++ {
+		for i := 0; i < copies.MaxMoves && l.findSuccessor(ctx, j); i++ {
 		}
 		found := slices.Contains(j.Names, id) || slices.Contains(j.Names, latest)
 		if j.fetchMu.Unlock(); found {

@@ -29,7 +29,7 @@ func (restrictedHome) RoundTrip(*http.Request) (*http.Response, error) {
 }
 
 func TestARestrictedHomeWritesNoResultsUnasked(t *testing.T) {
-	l := &RemoteJobs{config: &Config{Homes: restrictedHome{}, Members: func() []control.Member { return nil }}}
+	l := &RemoteJobs{config: &Config{Homes: restrictedHome{}, Member: func(string) control.Member { return control.Member{} }}}
 	j := &remoteJob{header: new(command.Header), remoteRecord: remoteRecord{Names: []string{"camera/1.1"}}}
 	j.lastSuccessorSearch = time.Now().Add(time.Hour) // so that no search is due
 	if err := l.poll(t.Context(), j, pollInBackground); err == nil || !strings.Contains(err.Error(), "filch fetch") {

@@ -138,7 +138,7 @@ func (f *Files) UseReplicas(logs *copies.Copies) {
 	s.parts = parts.Open(parts.Config{
 		Dir: filepath.Join(n.Dir, dirParts), Network: logs.Network, Log: n.Log, Accepts: logs.Accepts, Name: n.NameOf, Full: s.noSpaceReason, Changed: s.onWaitReasonChange,
 		Needs:  s.needsSet,
-		Failed: func(id string) bool { return control.MemberNamed(n.Members(), id).State == control.StateFailed },
+		Failed: func(id string) bool { return n.Member(id).State == control.StateFailed },
 		Replaced: func(ctx context.Context, set, home string, offered time.Time) bool {
 			id, _ := snapshotOfSet(set)
 			logged := false

@@ -490,20 +490,13 @@ func (s *snapshotStore) maintain(ctx context.Context) {
 		}
 		s.dropMovedJobSnapshots(s.replicaLogs)
 		s.deleteHeldResults(0)
-		alive := make(map[string]bool)
-		for _, m := range s.config.Members() {
-			alive[m.ID] = m.State == control.StateAlive
-		}
-		s.mu.Lock()
 		var events []core.Event
-		for _, k := range s.byID {
-			for _, j := range k.jobs {
-				if c := apiview.CarriedBy(j); c != nil && j.Ended().IsZero() && alive[c.Away.Node] {
-					events = append(events, core.Supply{Job: j.ID}) // has no effect unless tasks are waiting
-				}
+		for _, j := range s.config.Table.UnfinishedJobs() {
+			away := apiview.SummaryOf(j).Away
+			if away != nil && s.config.Member(away.Node).State == control.StateAlive {
+				events = append(events, core.Supply{Job: j.ID}) // has no effect unless tasks are waiting
 			}
 		}
-		s.mu.Unlock()
 		if len(events) > 0 && s.config.Tell(events...) != nil {
 			return // the scheduler has stopped
 		}

@@ -329,7 +329,7 @@ func (s *snapshotStore) awaitRetry(ctx context.Context, origin string, err error
 		case <-ctx.Done():
 			return false
 		}
-		if slices.ContainsFunc(s.config.Members(), func(m control.Member) bool { return m.ID == origin && m.State == control.StateAlive }) {
+		if s.config.Member(origin).State == control.StateAlive {
 			return true
 		}
 	}

@@ -89,6 +89,19 @@ func Search[T any](view *View, find func([]control.Member) (T, error)) (T, error
 	return find(view.awaitNames(context.Background(), nameWaitForLookup))
 }
 
+// Member returns the member with the given ID, or the zero Member if gossip does not know it. It is much cheaper than
+// Members, which describes hundreds of departed members in an old cluster.
+func (view *View) Member(id string) control.Member {
+	if !view.IsReady() || view.Network == nil {
+		return control.MemberNamed(view.Members(), id)
+	}
+	decoded, _ := peer.Decode(id) // no member has the ID of an error
+	if m, ok := view.Network.Cluster.Member(decoded); ok {
+		return view.viewMember(m)
+	}
+	return control.Member{}
+}
+
 // IsAlive reports whether gossip considers the member with the given ID to be working.
 func (view *View) IsAlive(id string) bool {
 	decoded, err := peer.Decode(id)
@@ -171,14 +184,35 @@ func (view *View) LongestRTT() (longest time.Duration) {
 	return longest
 }
 
-// NameOf returns a node's name, or its ID if the name is unknown or ambiguous.
-func (view *View) NameOf(id string) string { return view.NameAmong(view.Members(), id) }
+// NameOf returns a node's name, or its ID if the name is unknown or ambiguous. It is called for each task of a listing,
+// so it describes only the members that have that name.
+func (view *View) NameOf(id string) string {
+	if !view.IsReady() || view.Network == nil {
+		return view.NameAmong(view.Members(), id)
+	}
+	member := view.Member(id)
+	if member.ID != id {
+		member = view.formerMember(id)
+	}
+	namesakes := []control.Member{member}
+	for _, m := range view.Network.Cluster.MembersNamed(member.Name) {
+		if m.ID.String() != id {
+			namesakes = append(namesakes, view.viewMember(m))
+		}
+	}
+	return apiview.MemberName(namesakes, id)
+}
+
+// formerMember describes a node that gossip has forgotten.
+func (view *View) formerMember(id string) control.Member {
+	return control.Member{ID: id, Name: view.FormerName(id), Gone: new(time.Time)}
+}
 
 // NameAmong is like NameOf, but uses the given list of members. A former member keeps its name unless a current member has
 // the same one.
 func (view *View) NameAmong(all []control.Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m control.Member) bool { return m.ID == id }) {
-		all = append(slices.Clip(all), control.Member{ID: id, Name: view.FormerName(id), Gone: new(time.Time)})
+		all = append(slices.Clip(all), view.formerMember(id))
 	}
 	return apiview.MemberName(all, id)
 }

@@ -40,7 +40,8 @@ type Config struct {
 	Log *slog.Logger
 
 	Members func() []control.Member
-	NameOf  func(id string) string // returns a member's name, or id if the name is unknown or ambiguous
+	// NameAmong returns a member's name, or id if the name is unknown or ambiguous.
+	NameAmong func(members []control.Member, id string) string
 	// Follow returns the ID under which a job continues after a takeover, or "" if the node knows of none. It asks the other
 	// members only if maySearch is set.
 	Follow func(id string, maySearch bool) string
@@ -112,7 +113,7 @@ func (l *List) Update(jobs []control.Job, submitted time.Time) {
 	if home == "" || home == l.config.ID {
 		return
 	}
-	name := l.config.NameOf(home)
+	name := l.config.NameAmong(l.config.Members(), home)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	index, changed := l.index(), false
@@ -173,12 +174,15 @@ func (l *List) save() {
 
 // Jobs asks the home nodes for the state of the jobs, and returns the jobs, oldest first.
 func (l *List) Jobs(ctx context.Context) (all []control.Job) {
-	answers := make(map[string]answer)
+	if len(l.ids()) == 0 {
+		return nil
+	}
+	answers, members := make(map[string]answer), l.config.Members()
 	for range copies.MaxMoves {
 		// The jobs are listed before their home nodes are asked, so that a job that is added meanwhile is not taken for
 		// one that its home node has forgotten.
 		ids := l.ids()
-		l.ask(ctx, ids, answers)
+		l.ask(ctx, members, ids, answers)
 		if !l.apply(ids, answers) {
 			break
 		}
@@ -187,11 +191,12 @@ func (l *List) Jobs(ctx context.Context) (all []control.Job) {
 	l.mu.Lock()
 	jobs := slices.Clone(l.jobs)
 	l.mu.Unlock()
+	all = slices.Grow(all, len(jobs))
 	names := make(map[string]string)
 	for _, e := range jobs {
 		home := copies.HomeOf(e.Job.ID)
 		if names[home] == "" {
-			names[home] = l.homeName(home, e.Home)
+			names[home] = l.homeName(members, home, e.Home)
 		}
 		j := e.localTimes()
 		j.Home, j.Stale = names[home], answers[home] == nil
@@ -212,9 +217,9 @@ func (e *entry) localTimes() control.Job {
 
 // homeName returns the name under which the user knows the member id. A node that has just started knows no members, so
 // the recorded name is used unless another member has it now.
-func (l *List) homeName(id, recorded string) string {
-	name := l.config.NameOf(id)
-	if name != id || slices.ContainsFunc(l.config.Members(), func(m control.Member) bool { return m.Name == recorded }) {
+func (l *List) homeName(members []control.Member, id, recorded string) string {
+	name := l.config.NameAmong(members, id)
+	if name != id || slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == recorded }) {
 		return name
 	}
 	return cmp.Or(recorded, id)
@@ -233,12 +238,12 @@ func (l *List) ids() (ids []string) {
 type answer map[string]control.Job
 
 // ask stores in answers the jobs of the nodes that are present and are the home of one of ids.
-func (l *List) ask(ctx context.Context, ids []string, answers map[string]answer) {
+func (l *List) ask(ctx context.Context, members []control.Member, ids []string, answers map[string]answer) {
 	byHome := make(map[string][]string)
 	for _, id := range ids {
 		byHome[copies.HomeOf(id)] = append(byHome[copies.HomeOf(id)], id)
 	}
-	homes := slices.DeleteFunc(slices.Clone(l.config.Members()), func(m control.Member) bool {
+	homes := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool {
 		return byHome[m.ID] == nil || m.State == control.StateFailed || m.State == control.StateLeft
 	})
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -283,7 +288,7 @@ func (l *List) apply(ids []string, answers map[string]answer) (moved bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	index, changed := l.index(), false
-	var kept []entry
+	kept := make([]entry, 0, len(l.jobs))
 	for i, e := range l.jobs {
 		successor, asked := next[e.Job.ID]
 		home := answers[copies.HomeOf(e.Job.ID)]

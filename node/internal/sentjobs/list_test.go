@@ -23,19 +23,24 @@ type cluster struct {
 	moved  map[string]string
 	asking func() // called during each request
 
-	searched []string // the jobs for which the list has let Follow ask other members
+	searched    []string // the jobs for which the list has let Follow ask other members
+	memberLists int      // how often the list has asked for all members
 }
 
 func (c *cluster) open() *List {
 	return Open(Config{
-		ID: "own", Dir: c.dir, Log: slog.New(slog.DiscardHandler), NameOf: strings.ToUpper,
+		ID: "own", Dir: c.dir, Log: slog.New(slog.DiscardHandler),
+		NameAmong: func(_ []control.Member, id string) string { return strings.ToUpper(id) },
 		Follow: func(id string, maySearch bool) string {
 			if maySearch {
 				c.searched = append(c.searched, id)
 			}
 			return c.moved[id]
 		},
-		Members: func() []control.Member { return []control.Member{{ID: "a"}, {ID: "b"}} },
+		Members: func() []control.Member {
+			c.memberLists++
+			return []control.Member{{ID: "a"}, {ID: "b"}}
+		},
 		JobsAt: func(_ context.Context, member string, ids []string) ([]control.Job, error) {
 			if c.asking != nil {
 				c.asking()
@@ -100,6 +105,19 @@ func TestOnlyJobsThatCanMoveAreSearchedFor(t *testing.T) {
 	l.Jobs(t.Context())
 	if want := []string{"a/1.2", "a/1.3"}; !slices.Equal(c.searched, want) {
 		t.Errorf("the list searched for %v, want %v", c.searched, want)
+	}
+}
+
+func TestAListingReadsTheMembersOnce(t *testing.T) {
+	c := new(cluster)
+	l := c.open()
+	for home := range 10 {
+		l.Add([]control.Job{job(fmt.Sprint(home, "/1.1"), "done")})
+	}
+	c.memberLists = 0
+	l.Jobs(t.Context())
+	if c.memberLists != 1 {
+		t.Errorf("a listing with ten departed home nodes read the members %d times", c.memberLists)
 	}
 }
 
