@@ -34,15 +34,11 @@ func All[R any](futures ...*Future[R]) *Future[[]R] {
 		}
 		return parts
 	})
-	j.live.lastFailure = func(seen visitedFutures) (err error) {
-		for i := 0; i < len(futures) && err == nil; i++ {
-			err = futures[i].untyped.lastFailure(seen)
+	j.setInputs(func(visit func(*untypedFuture)) {
+		for _, f := range futures {
+			visit(f.untyped)
 		}
-		return err
-	}
-	for _, f := range futures {
-		j.addInput(f.untyped)
-	}
+	})
 	return &Future[[]R]{untyped: &j.untypedFuture}
 }
 
@@ -58,11 +54,10 @@ func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 		return &Future[Pair[A, B]]{untyped: failedFuture(errNilFuture)}
 	}
 	j := newFanIn(2, func() valueSource { return pairSource[A, B]{first.source(), second.source()} })
-	j.live.lastFailure = func(seen visitedFutures) error {
-		return cmp.Or(first.untyped.lastFailure(seen), second.untyped.lastFailure(seen))
-	}
-	j.addInput(first.untyped)
-	j.addInput(second.untyped)
+	j.setInputs(func(visit func(*untypedFuture)) {
+		visit(first.untyped)
+		visit(second.untyped)
+	})
 	return &Future[Pair[A, B]]{untyped: &j.untypedFuture}
 }
 
@@ -83,6 +78,20 @@ func newFanIn(inputs int, combine func() valueSource) *fanIn {
 		j.fail(func() error { return cmp.Or(cause, context.Canceled) })
 	}}
 	return j
+}
+
+// setInputs lets j wait for the futures that each visits.
+func (j *fanIn) setInputs(each func(visit func(*untypedFuture))) {
+	j.live.eachPart = each
+	j.live.lastFailure = func(seen visitedFutures) (err error) {
+		each(func(f *untypedFuture) {
+			if err == nil {
+				err = f.lastFailure(seen)
+			}
+		})
+		return err
+	}
+	each(j.addInput)
 }
 
 // addInput makes f one of the inputs of j.

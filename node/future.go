@@ -42,6 +42,8 @@ type futureExtraState struct {
 	decode func(raw []byte, err error) (any, error)
 	cancel func(cause error)
 	source valueSource // provides the result of After, All or Both in place of raw and decode; otherwise nil
+	// eachPart visits the futures that All or Both has combined. It is constant, and nil for other futures.
+	eachPart func(visit func(*untypedFuture))
 
 	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
 	// must be called without mu.
@@ -156,6 +158,11 @@ func (f *untypedFuture) Done() <-chan struct{} {
 // lends the core to other work while it waits.
 func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 	u := f.untyped
+	if u.isPartOfGraph() {
+		result, err := u.waitForGraph(ctx)
+		v, _ = result.(R)
+		return v, err
+	}
 	if !u.isDone() {
 		if err := u.await(ctx); err != nil {
 			return v, u.withLastFailure(err)

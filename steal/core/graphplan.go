@@ -51,6 +51,7 @@ const (
 type planNode struct {
 	plan.Site
 	link         *downlink
+	toHome       plan.Return
 	availability availability
 	calls        []*graphCall
 	freeCores    int  // negative if tasks wait there
@@ -60,6 +61,7 @@ type planNode struct {
 // A callQueue holds the calls of one job that have yet to be planned.
 type callQueue struct {
 	job      *job
+	outflow  stageOutflow
 	calls    []*graphCall
 	runTimes []time.Duration // on each of graphPlan.nodes; 0 where the job cannot run
 	cores    float64         // the calls that are out or planned
@@ -77,6 +79,7 @@ func (c *Core) newGraphPlan(jobs []*job, mayDeal bool) *graphPlan {
 		if n := byPeer[k.node]; n != nil {
 			k.arrival = p.firm.Reserve(k.inputs, &n.Site, k.placedAt)
 			p.tentative.Reserve(k.inputs, &n.Site, k.placedAt)
+			n.toHome.Reserve(c.outflowOf(k.job.stageKey()).Bytes, max(c.step.Now, k.arrival.At+p.runTime(k.job, n)))
 			n.calls = append(n.calls, k)
 		}
 		if k.is(lease.Queued) {
@@ -103,6 +106,7 @@ func (p *graphPlan) addQueues(jobs []*job) (keepers map[PeerID]bool) {
 	most := uint64(min(maxPlannedCalls, plannedCallsPerCore*max(1, p.core.speeds.totalCores)))
 	for _, j := range jobs {
 		q := &callQueue{job: j, calls: j.unplacedCalls(min(most, p.core.allowedTasks(j))), cores: float64(j.Outstanding()), yields: true, weight: 1}
+		q.outflow = p.core.outflowOf(j.stageKey())
 		if uint64(len(q.calls)) == most {
 			q.weight = float64(j.QueuedCount()) / float64(most)
 		}
@@ -139,7 +143,7 @@ func (j *job) unplacedCalls(most uint64) (calls []*graphCall) {
 // addNodes adds this node, the keepers, the connected peers and the nearest other members.
 func (p *graphPlan) addNodes(keepers map[PeerID]bool) map[PeerID]*planNode {
 	c, byPeer, links := p.core, make(map[PeerID]*planNode), make(map[string]*plan.Link)
-	unconnected := 0
+	home, unconnected := c.siteOf(&Member{Peer: c.step.Config.ID}, links), 0
 	for _, group := range c.step.Cluster.Groups {
 		for k := range group.Size(c.step) {
 			m := group.Member(c.step, k)
@@ -154,6 +158,7 @@ func (p *graphPlan) addNodes(keepers map[PeerID]bool) map[PeerID]*planNode {
 				}
 			}
 			n := &planNode{Site: c.siteOf(m, links), link: d, availability: p.availabilityOf(d)}
+			n.toHome = plan.NewReturn(&n.Site, &home)
 			p.nodes, p.sites[m.Peer], byPeer[m.Peer] = append(p.nodes, n), &n.Site, n
 		}
 	}
@@ -311,14 +316,17 @@ func (p *graphPlan) assignCalls() {
 		k := q.calls[0]
 		q.calls, q.cores = q.calls[1:], q.cores+1
 		comparisons += len(p.nodes) * max(1, len(k.inputs))
-		n, runTime := p.soonestNode(k, q.runTimes)
+		n, runTime := p.soonestNode(k, q)
 		if n == nil || k.job.failures.triedTasks[k.index] != nil { // startfailure.go finds a node for such a call
 			p.markDue(k, anyNode)
 			continue
 		}
 		p.assign(k, n, runTime)
+		n.toHome.Reserve(q.outflow.Bytes, max(c.step.Now, n.FreeAt[0])+runTime)
 		if n.isFull {
 			runTime = toDuration(q.weight * runTime.Seconds())
+		} else if q.outflow.Bytes > 0 && n.toHome.IsMeasured() {
+			q.outflow.chosen[n.Peer] = true
 		}
 		n.Occupy(c.step.Now, p.tentative.Reserve(k.inputs, &n.Site, c.step.Now).At, runTime)
 		if !slices.ContainsFunc(p.nodes, func(n *planNode) bool { return !n.isFull }) {
@@ -331,8 +339,8 @@ func (p *graphPlan) assignCalls() {
 }
 
 // soonestNode returns the node that would finish a call first, or nil, and the call's run time there.
-func (p *graphPlan) soonestNode(k *graphCall, runTimes []time.Duration) (best *planNode, runTime time.Duration) {
-	now, lowest := p.core.step.Now, proto.Never
+func (p *graphPlan) soonestNode(k *graphCall, q *callQueue) (best *planNode, runTime time.Duration) {
+	now, lowest, runTimes := p.core.step.Now, proto.Never, q.runTimes
 	for i, n := range p.nodes {
 		if runTimes[i] == 0 || n.FreeAt[0]-now+runTimes[i] >= lowest || n.link.recentlyRefused(now, k.job.id, proto.Single(k.index)) {
 			continue
@@ -340,6 +348,7 @@ func (p *graphPlan) soonestNode(k *graphCall, runTimes []time.Duration) (best *p
 		inputs := p.tentative.Forecast(k.inputs, &n.Site, now)
 		finish := n.Finish(now, inputs, runTimes[i])
 		finish.Wait += p.waitForOffer(k, n, runTimes[i])
+		finish.Move += p.delayByResult(q.outflow.Outflow, n, now+finish.Total(), runTimes[i])
 		if total := finish.Total() + inputs.Penalty(); total < lowest {
 			best, runTime, lowest = n, runTimes[i], total
 		}

@@ -16,7 +16,7 @@ import (
 // Otherwise each grant answers an offer, so that the shares decide which job gets a core, and the plan only decides which
 // call. A call that does not start in time is recalled, and planned again.
 //
-// Graphs without large inputs are left to plain stealing, which batches their calls.
+// Graphs without large inputs or results are left to plain stealing, which batches their calls.
 
 const (
 	// CopyTTL is how long a node keeps the copy of an input after the last call that has used it.
@@ -40,6 +40,12 @@ type graphTracker struct {
 	earliestReviewAt time.Duration // like earliestPlanAt, for a plan without waiting calls
 	recheck          proto.Recheck
 	lastPlan         *graphPlan
+	outflows         map[stageKey]stageOutflow
+	resultsEndAt     map[string]time.Duration // plan.Link.ResultsEndAt for the calls that have ended, by the link's name
+}
+
+func newGraphTracker() graphTracker {
+	return graphTracker{copies: plan.Copies{}, outflows: make(map[stageKey]stageOutflow), resultsEndAt: make(map[string]time.Duration)}
 }
 
 // graphCalls is the part of a job that concerns the plan.
@@ -134,7 +140,7 @@ func (c *Core) placeCalls(j *job, s Span, node PeerID) {
 
 // wakeGraphJob keeps the new calls of a graph from thieves until they are planned. Any other job may end the dealing.
 func (c *Core) wakeGraphJob(j *job) {
-	if j.terms.Stage == LargeInputs && !j.terms.Where.Local {
+	if c.movesMuchData(j) && !j.terms.Where.Local {
 		j.graph.isPlanned, c.graphs.activeUntil = true, c.step.Now+maxRoundPause
 	}
 	j.graph.isPlanned = j.graph.isPlanned && c.graphs.activeUntil != 0
@@ -170,7 +176,7 @@ func (c *Core) planGraphs() {
 		g.lastPlan = c.newGraphPlan(jobs, mayDeal)
 		g.lastPlan.assignCalls()
 	} else if now >= g.activeUntil+CopyTTL {
-		*g = graphTracker{copies: plan.Copies{}}
+		*g = newGraphTracker()
 		return
 	}
 	c.step.WakeAt(g.recheck.DueAt)
@@ -215,7 +221,7 @@ func (c *Core) jobsToPlan() (jobs []*job, mayDeal bool) {
 	return slices.DeleteFunc(jobs, func(j *job) bool {
 		wasPlanned := j.graph.isPlanned
 		isWorthIt := c.step.Now < c.graphs.activeUntil && c.step.Estimator.MeanRunTime(&j.terms) >= minRoundRunTime
-		j.graph.isPlanned = !j.terms.Where.Local && (j.terms.Stage == LargeInputs || isWorthIt)
+		j.graph.isPlanned = !j.terms.Where.Local && (c.movesMuchData(j) || isWorthIt)
 		j.graph.due = make(map[PeerID][]*graphCall)
 		if wasPlanned && !j.graph.isPlanned {
 			c.wakeJob(j)

@@ -103,7 +103,7 @@ func (c *Core) siteOf(m *Member, links map[string]*plan.Link) plan.Site {
 	}
 	for tier, name := range c.linkNamesOf(m.Peer) {
 		if links[name] == nil {
-			links[name] = new(plan.Link)
+			links[name] = &plan.Link{Name: name, ResultsEndAt: c.graphs.resultsEndAt[name]}
 			if measured := c.bytes.tiers.LinkTo(PeerID(name)); measured != nil && !measured.IsOutdated(c.step.Now) {
 				links[name].SecondsPerByte[plan.Outbound] = c.bytes.tiers.Seconds(PeerID(name), traffic.FromPeer, 1)
 				links[name].SecondsPerByte[plan.Inbound] = c.bytes.tiers.Seconds(PeerID(name), traffic.ToPeer, 1)

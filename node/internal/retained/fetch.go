@@ -84,6 +84,26 @@ func (x Exchange) Fetch(ctx context.Context, r Request) ([]byte, error) {
 	return nil, ErrGone
 }
 
+// A probe lasts for probeTime beyond probeRoundTrips, in which the stream opens and its window grows.
+const probeTime, probeRoundTrips = 50 * time.Millisecond, 4
+
+// MeasureLink measures the named link by fetching the beginning of a result. Concurrent calls for one link share a transfer.
+func (x Exchange) MeasureLink(ctx context.Context, link string, r Request) {
+	done := make(chan struct{})
+	if running, ok := x.probes.LoadOrStore(link, done); ok {
+		select {
+		case <-running.(chan struct{}):
+		case <-ctx.Done():
+		}
+		return
+	}
+	defer close(done)
+	defer x.probes.Delete(link)
+	ctx, cancel := context.WithTimeout(ctx, probeTime+probeRoundTrips*x.Host.RTT(r.Node))
+	defer cancel()
+	_, _ = x.FetchShared(ctx, ctx, r) // only the measurement matters
+}
+
 // hasExited reports whether a node's process is known not to be running.
 func (x Exchange) hasExited(ctx context.Context, node string) bool {
 	p, ok := x.Host.Network().(steal.Prober)

@@ -153,7 +153,7 @@ func (t *Transfers) fetch(inputs []proto.StoredInput, to *Site, at time.Duration
 		}
 		w := wayBetween(from.Site, to)
 		out, into := t.freeAt[w.out], t.freeAt[w.into]
-		takes := time.Duration(min(float64(in.Bytes)*w.secondsPerByte, proto.MaxRunTimeSample.Seconds()) * float64(time.Second))
+		takes := w.timeFor(in.Bytes)
 		a.Busy += takes
 		a.Backlog = max(a.Backlog, max(out[Outbound], into[Inbound])-at-w.rtt)
 		out[Outbound] = max(at, out[Outbound]) + takes

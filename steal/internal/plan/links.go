@@ -31,7 +31,9 @@ const (
 
 // A Link connects a zone, a rack or a node to the others.
 type Link struct {
-	SecondsPerByte [2]float64 // by direction; 0 if unknown
+	Name           string
+	SecondsPerByte [2]float64    // by direction; 0 if unknown
+	ResultsEndAt   time.Duration // when the link will have carried the results that are bound for the home node
 }
 
 // LinkNames returns the names of the links above a member. Distant members without labels are assumed to share a zone if
@@ -80,4 +82,41 @@ func wayBetween(from, to *Site) way {
 	measured := max(w.out.SecondsPerByte[Outbound], w.into.SecondsPerByte[Inbound])
 	w.secondsPerByte = cmp.Or(measured, max(w.rtt, rackRTT).Seconds()/BytesPerRoundTrip)
 	return w
+}
+
+func (w way) timeFor(bytes int64) time.Duration {
+	return time.Duration(min(float64(bytes)*w.secondsPerByte, proto.MaxRunTimeSample.Seconds()) * float64(time.Second))
+}
+
+// A Return is the way of results from a site to the home node.
+type Return struct{ way }
+
+// NewReturn returns the way from a site to the site of the home node, which may be the same.
+func NewReturn(from, home *Site) Return { return Return{wayBetween(from, home)} }
+
+// Link returns the link over which the results leave the site's zone, rack or node.
+func (r Return) Link() *Link { return r.out }
+
+// IsMeasured reports whether the rate of that link is known.
+func (r Return) IsMeasured() bool { return r.out.SecondsPerByte[Outbound] > 0 }
+
+// LeavesRack reports whether the site is outside the home node's rack.
+func (r Return) LeavesRack() bool { return r.tier < Tiers-1 }
+
+// Delay returns how long a result that exists from the given time on needs to arrive, behind the reserved results.
+func (r Return) Delay(bytes int64, at time.Duration) time.Duration {
+	if r.out == r.into {
+		return 0
+	}
+	return max(at, r.out.ResultsEndAt, r.into.ResultsEndAt) - at + r.timeFor(bytes)
+}
+
+// Reserve queues a result, and returns the links that have changed.
+func (r Return) Reserve(bytes int64, at time.Duration) []*Link {
+	if r.out == r.into || bytes == 0 {
+		return nil
+	}
+	r.out.ResultsEndAt = max(at, r.out.ResultsEndAt) + r.timeFor(bytes)
+	r.into.ResultsEndAt = max(at, r.into.ResultsEndAt) + r.timeFor(bytes)
+	return []*Link{r.out, r.into}
 }
