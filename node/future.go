@@ -35,13 +35,14 @@ type untypedFuture struct {
 // A futureExtraState is the additional state of a future, such as that of a call in the job table. A child call that stays in
 // its parent's deque needs none.
 type futureExtraState struct {
-	mu     sync.Mutex
-	value  any    // the result; nil stands for the zero value
-	raw    []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode
-	ranOn  string // the peer ID of the node that ran the call
-	decode func(raw []byte, err error) (any, error)
-	cancel func(cause error)
-	source valueSource // provides the result of After, All or Both in place of raw and decode; otherwise nil
+	mu       sync.Mutex
+	value    any    // the result; nil stands for the zero value
+	raw      []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode
+	ranOn    string // the peer ID of the node that ran the call
+	decode   func(raw []byte, err error) (any, error)
+	cancel   func(cause error)
+	producer *definition // the function of a call of Go, whose codec lets After share the result; constant
+	source   valueSource // provides the result of After, All or Both in place of raw and decode; otherwise nil
 	// eachPart visits the futures that All or Both has combined. It is constant, and nil for other futures.
 	eachPart func(visit func(*untypedFuture))
 

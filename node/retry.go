@@ -43,7 +43,7 @@ func (d *definition) retryDirected(ctx context.Context, n *Node, above *attempt,
 		c.limits.release()
 		return first
 	}
-	c.live = &futureExtraState{cancel: c.limits.cancel}
+	c.live = &futureExtraState{cancel: c.limits.cancel, producer: d}
 	c.options.targetNode, c.options.decision, c.options.failIfFull = "", nil, false
 	n.work.goTracked(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { c.limits.cancel(ErrDraining) })()

@@ -1,8 +1,12 @@
 package retained
 
 import (
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
+	"hash/maphash"
 )
 
 // A Key identifies a retained result. It is random, and knowing it gives access to the result.
@@ -52,4 +56,12 @@ func ParseReceipt(ticket Key, answer []byte) (Receipt, bool) {
 	}
 	size := int64(binary.BigEndian.Uint64(b[keyLen:]) & (1<<48 - 1)) // sums of sizes must not overflow
 	return Receipt{Key(b), Digest{size, binary.BigEndian.Uint64(b[keyLen+8:])}}, true
+}
+
+var contentSeed, keySecret = maphash.MakeSeed(), rand.Text()
+
+// KeyOf returns a key that is the same whenever a node lends an equal result of a function. Other processes cannot predict it.
+func KeyOf(node, function string, encoded []byte) Key {
+	sum := sha256.Sum256(fmt.Appendln(nil, keySecret, node, function, len(encoded), maphash.Bytes(contentSeed, encoded)))
+	return Key(sum[:])
 }

@@ -33,6 +33,34 @@ func TestSharedDataCrossesASlowLinkOnce(t *testing.T) {
 	})
 }
 
+// TestAResultOfGoIsShared also changes the value between two rounds, which the program may do with a result of Go.
+func TestAResultOfGoIsShared(t *testing.T) {
+	inCluster(t, "two nodes", 2, func(t *testing.T, c *cluster) {
+		ctx, before := limited(t), c.net.traffic()[inRack]
+		shared := zeros.Go(ctx, c.nodes[0], 1_000_000, node.Local())
+		value, err := shared.Wait(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for round := range byte(2) {
+			value[0] = round
+			for range 5 {
+				if got, err := firstByte.After(ctx, c.nodes[0], shared, node.At("n1")).Wait(ctx); err != nil || got != round {
+					t.Errorf("a call of round %d has seen the value of round %d: %v", round, got, err)
+				}
+			}
+		}
+		if sent := c.net.traffic()[inRack] - before; sent > 2_500_000 {
+			t.Errorf("two values of 1 MB have caused %d bytes of traffic", sent)
+		}
+	})
+}
+
+var (
+	zeros     = node.Define("test.zeros", func(_ context.Context, n int) ([]byte, error) { return make([]byte, n), nil })
+	firstByte = node.Define("test.first", func(_ context.Context, b []byte) (byte, error) { return b[0], nil })
+)
+
 // TestAGraphLearnsThatALinkIsNarrow has a link whose round trip suggests a hundred times its rate.
 func TestAGraphLearnsThatALinkIsNarrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
