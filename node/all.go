@@ -80,18 +80,18 @@ func newFanIn(inputs int, combine func() valueSource) *fanIn {
 	return j
 }
 
-// setInputs lets j wait for the futures that each visits.
-func (j *fanIn) setInputs(each func(visit func(*untypedFuture))) {
-	j.live.eachPart = each
+// setInputs lets j wait for its input futures.
+func (j *fanIn) setInputs(forEachInput func(visit func(*untypedFuture))) {
+	j.live.eachPart = forEachInput
 	j.live.lastFailure = func(seen visitedFutures) (err error) {
-		each(func(f *untypedFuture) {
+		forEachInput(func(f *untypedFuture) {
 			if err == nil {
 				err = f.lastFailure(seen)
 			}
 		})
 		return err
 	}
-	each(j.addInput)
+	forEachInput(j.addInput)
 }
 
 // addInput makes f one of the inputs of j.

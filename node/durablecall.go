@@ -84,7 +84,7 @@ func (d *definition) durableCall(ctx context.Context, n *Node, a any, o *callOpt
 		return failedFuture(err)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	f := &untypedFuture{live: &futureExtraState{cancel: cancel}}
+	f := &untypedFuture{live: &futureExtraState{cancel: cancel, producer: d}}
 	n.work.goTracked(func() {
 		defer cancel(nil)
 		defer f.settle()

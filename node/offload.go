@@ -106,7 +106,7 @@ func (d *definition) offload(ctx context.Context, n *Node, above *attempt, a any
 	if c.callLimits, err = limitCall(ctx, n, above, d.wireName, &c.options); err != nil {
 		return failedFuture(err)
 	}
-	c.live, c.options.targetNode = &futureExtraState{cancel: c.cancel}, ""
+	c.live, c.options.targetNode = &futureExtraState{cancel: c.cancel, producer: d}, ""
 	var first *offloadAttempt
 	switch reason := c.decide(); {
 	case c.decision.TooLate:

@@ -29,8 +29,8 @@ func (f *untypedFuture) eachAfterCall(yield func(*afterCall)) {
 	}
 }
 
-// addToGraph records a new call that takes the value of input.
-func (s *afterCall) addToGraph(input *untypedFuture) {
+// addToGraph records a new call that takes the value of input. isLocal says that it must run on this node.
+func (s *afterCall) addToGraph(input *untypedFuture, isLocal bool) {
 	var inputs []*outlook.Call
 	input.eachAfterCall(func(earlier *afterCall) {
 		if earlier.node == s.node {
@@ -38,23 +38,32 @@ func (s *afterCall) addToGraph(input *untypedFuture) {
 		}
 	})
 	s.vertex = s.node.retained.graph.Add(s.def.wireName, inputs)
+	if isLocal {
+		for _, earlier := range inputs {
+			s.node.retained.graph.Await(earlier)
+		}
+	}
 }
 
 // waitForGraph is like Wait, but also records that the program wants the value, and fetches its parts as their calls end.
 func (f *untypedFuture) waitForGraph(ctx context.Context) (any, error) {
-	var waiter *earlyFetcher
-	if f.live.eachPart != nil && !f.isDone() {
-		waiting, cancel := context.WithCancel(ctx)
-		defer cancel()
-		waiter = &earlyFetcher{waiting, make(chan struct{}, retained.TransfersAtOnce)}
-	}
+	var calls []*afterCall
 	f.eachAfterCall(func(s *afterCall) {
 		s.node.retained.graph.Await(s.vertex)
-		if waiter != nil {
-			s.earlyFetcher.Store(waiter)
+		calls = append(calls, s)
+	})
+	if len(calls) == 0 || f.live.eachPart == nil || f.isDone() {
+		return f.Wait(ctx)
+	}
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	waiter := &earlyFetcher{waiting, make(chan struct{}, retained.TransfersAtOnce)}
+	for _, s := range calls {
+		if s.earlyFetcher.CompareAndSwap(nil, waiter) {
+			defer s.earlyFetcher.Store(nil)
 			s.fetchEarly()
 		}
-	})
+	}
 	return f.Wait(ctx)
 }
 
@@ -69,33 +78,45 @@ func (s *afterCall) fetchEarly() {
 	s.mu.Lock()
 	isRemote := !s.isLocal && s.location != retainedRef{}
 	s.mu.Unlock()
-	if waiter := s.earlyFetcher.Load(); waiter != nil && isRemote {
-		go func() {
-			select {
-			case waiter.slots <- struct{}{}:
-				_ = s.fetch(waiter.ctx) // Wait tries again
-				<-waiter.slots
-			case <-waiter.ctx.Done():
-			}
-		}()
+	waiter := s.earlyFetcher.Load()
+	if waiter == nil || !isRemote {
+		return
 	}
+	go func() {
+		for _, semaphore := range []chan struct{}{waiter.slots, s.fetchLock} {
+			select {
+			case semaphore <- struct{}{}:
+				defer func() { <-semaphore }()
+			case <-waiter.ctx.Done():
+				return
+			}
+		}
+		_ = s.fetch(waiter.ctx) // Wait tries again
+	}()
 }
 
 // runNearUse is like run, but repeats the call once if its result turns out to be behind a link that is too narrow for it.
 // Nothing has used the first result by then, so the function need not be deterministic.
 func (s *afterCall) runNearUse(ctx context.Context, input valueSource, claim func(retained.Receipt)) (*remoteResult, any, error) {
 	first, v, err := s.run(ctx, input, claim, "")
-	if err != nil || !s.isPlanned || s.reportResult(ctx, first, v, s.mayRunAnywhere) {
+	if err != nil || s.node.network == nil {
 		return first, v, err
 	}
-	second, v, err := s.run(ctx, input, claim, "")
-	if err != nil && ctx.Err() == nil {
+	repeatWithin := s.reportResult(ctx, first, v, s.isPlanned && s.mayRunAnywhere)
+	if repeatWithin == 0 {
+		return first, v, nil
+	}
+	repeating, cancel := context.WithCancel(ctx) // the function would see a deadline
+	defer cancel()
+	defer time.AfterFunc(repeatWithin, cancel).Stop()
+	second, v, err := s.run(repeating, input, claim, "")
+	if err != nil {
+		s.currentCall.Store(nil)
 		return first, nil, nil
 	}
-	if err == nil {
-		s.reportResult(ctx, second, v, false)
-	}
-	return second, v, err
+	s.discardedKey.Store(&first.location.Key)
+	s.reportResult(ctx, second, v, false)
+	return second, v, nil
 }
 
 // mayRunAnywhere reports whether a call could be repeated on any nearer node, without using up a limit.
@@ -105,62 +126,70 @@ func (o *callOptions) mayRunAnywhere() bool {
 	return !namesNodes && !needsResources && o.Common.Rate == "" && o.timeout <= 0
 }
 
-// reportResult tells the scheduler about the outcome of run. It returns false if the scheduler prefers to repeat the call.
-func (s *afterCall) reportResult(ctx context.Context, result *remoteResult, v any, mayRepeat bool) (isKept bool) {
+// reportResult tells the scheduler about the outcome of run. If the scheduler prefers to repeat the call, reportResult returns
+// how long that may take, and otherwise 0.
+func (s *afterCall) reportResult(ctx context.Context, result *remoteResult, v any, mayRepeat bool) (repeatWithin time.Duration) {
 	graph, last, ran := &s.node.retained.graph, s.lastRun.Load(), time.Duration(s.ran.Load())
 	var size int64
-	if result != nil {
+	switch {
+	case result != nil && (!hasRetention(result.digest) || s.node.members.IsRestricted(last.node)):
+		return 0 // the size is unknown, or could be a lie that keeps other jobs off a link
+	case result != nil:
 		size = result.digest.Size
-	} else if last.node == string(s.node.peerID()) {
-		if last.stage != core.LargeInputs || graph.IsMeasured(s.vertex) { // a local result must be encoded to learn its size
-			return true
-		}
+	case last.node != string(s.node.peerID()): // the result has arrived with the outcome
+	case graph.IsMeasured(s.vertex):
+		return 0 // a local result would have to be encoded to learn its size
+	case s.isPlanned:
 		size = s.def.largeSizeOf(v)
 	}
 	if !graph.Measure(s.vertex, size, ran) {
-		return true
+		return 0
 	}
-	report := core.ResultStored{Function: s.def.wireName, Stage: last.stage, At: core.PeerID(last.node)}
+	report := core.ResultStored{Function: s.def.wireName, Stage: last.stage, At: core.PeerID(last.node), IsSmall: size == 0}
 	forecast := func() outlook.Forecast { return graph.Forecast(s.vertex, size, ran) }
-	if mayRepeat && result != nil && s.isStranded(ctx, report, result.location, forecast) {
+	if mayRepeat && result != nil {
+		repeatWithin = s.judgeResult(ctx, report, result.location, forecast)
+	}
+	if repeatWithin > 0 {
 		report.At = ""
 	}
 	report.Outflow = forecast().Least
 	_ = s.node.work.tellDriver(report) // fails only during shutdown
-	return report.At != ""
+	return repeatWithin
 }
 
-// maxForecastWait is how long a result behind a narrow link waits until other nodes show what the next stage makes of it.
+// maxForecastWait is how long a result behind a narrow link may wait until the size of the next stage's result is known.
 const maxForecastWait = time.Second
 
-// isStranded reports whether repeating a call is quicker than sending its result, or the results of its later stages.
-func (s *afterCall) isStranded(ctx context.Context, report core.ResultStored, at retainedRef, forecast func() outlook.Forecast) bool {
-	isTooLarge := func(out core.Outflow) (repeat bool) {
+// judgeResult is like core.Core.JudgeResult, but measures the link if necessary, and looks ahead to the later stages.
+func (s *afterCall) judgeResult(ctx context.Context, report core.ResultStored, at retainedRef, forecast func() outlook.Forecast) time.Duration {
+	judge := func(out core.Outflow) (repeatWithin time.Duration) {
 		report.Outflow = out
 		var link string
-		judge := func(c *core.Core) { repeat, link = c.JudgeResult(report) }
-		if out.Bytes > 0 && s.node.work.askDriver(ctx, judge) == nil && link != "" {
+		ask := func(c *core.Core) { repeatWithin, link = c.JudgeResult(report) }
+		if out.Bytes > 0 && s.node.work.askDriver(ctx, ask) == nil && link != "" {
 			retainedExchange(s.node).MeasureLink(ctx, link, retained.Request{Ref: at, Home: s.node.peerID()})
-			_ = s.node.work.askDriver(ctx, judge) // without an answer, the result is kept
+			_ = s.node.work.askDriver(ctx, ask) // without an answer, the result is kept
 		}
-		return repeat
+		return repeatWithin
 	}
 	waiting, cancel := context.WithTimeout(ctx, maxForecastWait)
 	defer cancel()
-	for f := forecast(); isTooLarge(f.Most); f = forecast() {
-		if f.Improved == nil || isTooLarge(f.Least) {
-			return true
+	for judge(forecast().Most) > 0 {
+		f := forecast()
+		if repeatWithin := judge(f.Least); repeatWithin > 0 || f.Improved == nil {
+			return repeatWithin
 		}
 		select {
 		case <-f.Improved:
 		case <-waiting.Done():
-			return false
+			return 0
 		}
 	}
-	return false
+	return 0
 }
 
-// A finishedRun describes a call of After that has succeeded.
+// A finishedRun describes a call of After that has ended.
 type finishedRun struct {
 	node  string
 	stage core.Stage

@@ -51,7 +51,7 @@ const (
 type planNode struct {
 	plan.Site
 	link         *downlink
-	toHome       plan.Return
+	toHome       plan.Return // the path of its results
 	availability availability
 	calls        []*graphCall
 	freeCores    int  // negative if tasks wait there
@@ -79,7 +79,7 @@ func (c *Core) newGraphPlan(jobs []*job, mayDeal bool) *graphPlan {
 		if n := byPeer[k.node]; n != nil {
 			k.arrival = p.firm.Reserve(k.inputs, &n.Site, k.placedAt)
 			p.tentative.Reserve(k.inputs, &n.Site, k.placedAt)
-			n.toHome.Reserve(c.outflowOf(k.job.stageKey()).Bytes, max(c.step.Now, k.arrival.At+p.runTime(k.job, n)))
+			n.toHome.Reserve(c.outflowOf(k.job.stageKey()).Outflow, max(c.step.Now, k.arrival.At+p.runTime(k.job, n)))
 			n.calls = append(n.calls, k)
 		}
 		if k.is(lease.Queued) {
@@ -162,6 +162,7 @@ func (p *graphPlan) addNodes(keepers map[PeerID]bool) map[PeerID]*planNode {
 			p.nodes, p.sites[m.Peer], byPeer[m.Peer] = append(p.nodes, n), &n.Site, n
 		}
 	}
+	plan.LimitGuesses(p.sites)
 	return byPeer
 }
 
@@ -322,7 +323,7 @@ func (p *graphPlan) assignCalls() {
 			continue
 		}
 		p.assign(k, n, runTime)
-		n.toHome.Reserve(q.outflow.Bytes, max(c.step.Now, n.FreeAt[0])+runTime)
+		n.toHome.Reserve(q.outflow.Outflow, max(c.step.Now, n.FreeAt[0])+runTime)
 		if n.isFull {
 			runTime = toDuration(q.weight * runTime.Seconds())
 		} else if q.outflow.Bytes > 0 && n.toHome.IsMeasured() {
@@ -348,7 +349,7 @@ func (p *graphPlan) soonestNode(k *graphCall, q *callQueue) (best *planNode, run
 		inputs := p.tentative.Forecast(k.inputs, &n.Site, now)
 		finish := n.Finish(now, inputs, runTimes[i])
 		finish.Wait += p.waitForOffer(k, n, runTimes[i])
-		finish.Move += p.delayByResult(q.outflow.Outflow, n, now+finish.Total(), runTimes[i])
+		finish.Move += n.delayByResult(q.outflow.Outflow, now+finish.Total(), runTimes[i])
 		if total := finish.Total() + inputs.Penalty(); total < lowest {
 			best, runTime, lowest = n, runTimes[i], total
 		}

@@ -176,7 +176,7 @@ func (c *Core) planGraphs() {
 		g.lastPlan = c.newGraphPlan(jobs, mayDeal)
 		g.lastPlan.assignCalls()
 	} else if now >= g.activeUntil+CopyTTL {
-		*g = newGraphTracker()
+		*g = graphTracker{copies: plan.Copies{}, outflows: g.outflows, resultsEndAt: g.resultsEndAt}
 		return
 	}
 	c.step.WakeAt(g.recheck.DueAt)

@@ -109,6 +109,9 @@ func (c *Core) siteOf(m *Member, links map[string]*plan.Link) plan.Site {
 				links[name].SecondsPerByte[plan.Inbound] = c.bytes.tiers.Seconds(PeerID(name), traffic.ToPeer, 1)
 			}
 		}
+		if !m.IsClosed && !c.step.Trust.Restricts(m.Peer) {
+			links[name].Cores += int64(m.Cores)
+		}
 		site.Links[tier] = links[name]
 	}
 	return site

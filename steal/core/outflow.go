@@ -1,7 +1,6 @@
 package core
 
 import (
-	"slices"
 	"time"
 
 	"github.com/filchsched/filch/steal/internal/plan"
@@ -15,10 +14,10 @@ import (
 
 const (
 	// outflowTTL is how long a reported result stands for the other calls of its function.
-	outflowTTL = CopyTTL
+	outflowTTL = 10 * time.Minute
 	// A call is repeated if its result needs more than minTransferPerWork times as long to travel as to be computed.
 	minTransferPerWork = 2
-	// slowestLinkRate is the lowest rate, in bytes per second, that is suspected of a link that has not been measured.
+	// slowestLinkRate is the lowest rate, in bytes per second, that an unmeasured link is expected to have.
 	slowestLinkRate = 256 << 10
 )
 
@@ -32,15 +31,18 @@ type stageKey struct {
 type stageOutflow struct {
 	Outflow
 	expiresAt time.Duration
-	chosen    map[PeerID]bool // the nodes that the plan has chosen although it knew this traffic and their links
+	chosen    map[PeerID]bool // the nodes that the plan has chosen in spite of this outflow, after measuring their links
 }
 
 func (c *Core) handleResultStored(ev ResultStored) {
 	g, key := &c.graphs, stageKey{ev.Function, ev.Stage}
 	stage := c.outflowOf(key)
-	if ev.Bytes == 0 {
-		stage.Bytes /= 2 // the other calls may have other uses
-	} else {
+	switch {
+	case ev.IsSmall:
+		stage = stageOutflow{}
+	case ev.Bytes == 0:
+		stage.Bytes /= 2 // the results of the other calls may still have to travel
+	default:
 		if stage.Bytes < ev.Bytes/2 || stage.chosen == nil {
 			stage.chosen = make(map[PeerID]bool)
 		}
@@ -49,7 +51,7 @@ func (c *Core) handleResultStored(ev ResultStored) {
 	}
 	putBounded(g.outflows, key, stage)
 	if ev.At != "" && ev.Bytes > 0 {
-		for _, link := range c.returnFrom(ev.At).Reserve(ev.Bytes, c.step.Now) {
+		for _, link := range c.returnFrom(ev.At).Reserve(ev.Outflow, c.step.Now) {
 			putBounded(g.resultsEndAt, link.Name, link.ResultsEndAt)
 		}
 	}
@@ -72,44 +74,41 @@ func (c *Core) movesMuchData(j *job) bool {
 
 func (c *Core) returnFrom(peer PeerID) plan.Return {
 	links := make(map[string]*plan.Link)
-	m, _ := c.step.Cluster.Find(peer)
-	m.Peer = peer
-	from, home := c.siteOf(&m, links), c.siteOf(&Member{Peer: c.step.Config.ID}, links)
+	home := c.siteOf(&Member{Peer: c.step.Config.ID}, links)
+	from := home
+	for k := range c.step.Cluster.Members { // siteOf also counts the cores behind each link
+		site := c.siteOf(&c.step.Cluster.Members[k], links)
+		if site.Peer == peer {
+			from = site
+		}
+	}
 	return plan.NewReturn(&from, &home)
 }
 
-// JudgeResult reports whether a call should be repeated, because its result is behind a link that is too narrow for it. If
-// that depends on a link that has not been measured, JudgeResult returns the name of that link instead.
-func (c *Core) JudgeResult(r ResultStored) (repeat bool, unmeasuredLink string) {
-	stage, way := c.outflowOf(stageKey{r.Function, r.Stage}), c.returnFrom(r.At)
+// JudgeResult returns how long it is worth waiting for a call to be repeated, because its result is behind a link that is too
+// narrow for it. It returns 0 if the result should be used. If that depends on a link that has not been measured, JudgeResult
+// also returns the name of that link.
+func (c *Core) JudgeResult(r ResultStored) (repeatWithin time.Duration, unmeasuredLink string) {
+	stage := c.outflowOf(stageKey{r.Function, r.Stage})
 	wasForeseen := stage.chosen[r.At] && stage.Bytes >= r.Bytes/2
-	if wasForeseen || !way.LeavesRack() || c.step.Trust.Restricts(r.At) || r.Bytes <= minTransferPerWork*r.InputBytes {
-		return false, ""
+	if wasForeseen || r.Bytes <= minTransferPerWork*r.InputBytes {
+		return 0, ""
 	}
-	limit, link := minTransferPerWork*r.Work+startTolerance, way.Link().Name
-	var coresBehind, coresBefore int64
-	for _, m := range c.step.Cluster.Members {
-		names := c.linkNamesOf(m.Peer)
-		if slices.Contains(names[:], link) {
-			coresBehind += int64(m.Cores)
-		} else if !m.IsClosed {
-			coresBefore += int64(m.Cores)
-		}
-	}
+	path := c.returnFrom(r.At)
+	limit, delay, cores := minTransferPerWork*r.Work+startTolerance, path.Delay(r.Outflow, c.step.Now), path.Link().Cores
 	switch {
-	case coresBefore == 0:
-		return false, ""
-	case !way.IsMeasured() && toDuration(float64(coresBehind*r.Bytes)/slowestLinkRate) > limit:
-		return false, link
+	case delay == 0 || !path.LeavesRack() || !path.HasCoresAtHome():
+		return 0, ""
+	case !path.IsMeasured() && toDuration(float64(cores*r.Bytes)/slowestLinkRate) > limit:
+		return 0, path.Link().Name
+	case !path.IsMeasured() || delay <= limit:
+		return 0, ""
 	}
-	return way.IsMeasured() && way.Delay(r.Bytes, c.step.Now) > limit, ""
+	return limit + 2*time.Duration(cores)*delay, "" // each core behind the link probably has two such results
 }
 
-// delayByResult returns how much the later transfer of its result counts against running a call on a node. The call bears
-// only its own part of that time, because the stages that follow it on the node gain from the node's cores too.
-func (p *graphPlan) delayByResult(out Outflow, n *planNode, endsAt, runTime time.Duration) time.Duration {
-	if out.Bytes == 0 {
-		return 0
-	}
-	return toDuration(n.toHome.Delay(out.Bytes, endsAt).Seconds() * runTime.Seconds() / max(runTime, out.Work).Seconds())
+// delayByResult returns how much the later transfer of its result counts against running a call on a node. The transfer also
+// pays for the later stages on that node, so the call bears only the fraction runTime/Work of it.
+func (n *planNode) delayByResult(out Outflow, endsAt, runTime time.Duration) time.Duration {
+	return time.Duration(float64(n.toHome.Delay(out, endsAt)) * float64(runTime) / float64(max(runTime, out.Work)))
 }

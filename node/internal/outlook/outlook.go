@@ -10,6 +10,7 @@ package outlook
 
 import (
 	"cmp"
+	"slices"
 	"sync"
 	"time"
 
@@ -33,6 +34,7 @@ type Graph struct {
 type function struct {
 	bytes    int64
 	runTime  time.Duration
+	pending  int           // the calls that have not ended
 	isRead   bool          // the program has read a result that no call takes
 	measured chan struct{} // closed and set to nil when the first result is known
 }
@@ -40,8 +42,9 @@ type function struct {
 // A Call is one call in a Graph. It refers to no results, and to no other calls once it has ended.
 type Call struct {
 	function      *function
-	inputs, users []*Call
-	uses          int64
+	inputs, users []*Call // no more than a search can visit
+	uses          int64   // the number of calls that take the result
+	inputCount    int64
 	isAwaited     bool
 	hasEnded      bool
 }
@@ -56,19 +59,20 @@ func (g *Graph) Add(name string, inputs []*Call) *Call {
 	if g.functions[name] == nil {
 		g.functions[name] = &function{measured: make(chan struct{})}
 	}
-	call := &Call{function: g.functions[name], inputs: inputs}
+	call := &Call{function: g.functions[name], inputs: slices.Clone(inputs[:min(len(inputs), maxVisits)]), inputCount: int64(len(inputs))}
+	call.function.pending++
 	for _, input := range inputs {
 		input.uses++
 		if input.hasEnded {
-			input.function.isRead = false // this program adds its calls late
-		} else {
+			input.function.isRead = false // a result without users may get some later
+		} else if len(input.users) <= maxVisits {
 			input.users = append(input.users, call)
 		}
 	}
 	return call
 }
 
-// Await records that the program waits for the result of a call.
+// Await records that the home node needs the result of a call.
 func (g *Graph) Await(call *Call) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -83,6 +87,7 @@ func (g *Graph) End(call *Call) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	call.inputs, call.users, call.hasEnded = nil, nil, true
+	call.function.pending--
 }
 
 // IsMeasured reports whether Measure has been called for a call of the same function.
@@ -127,26 +132,27 @@ func (g *Graph) Forecast(call *Call, bytes int64, runTime time.Duration) Forecas
 
 // A search follows a result through the calls that can run on the same node without further transfers.
 type search struct {
-	// These two are assumed of the functions that have not been measured.
+	// usualBytes and usualRunTime stand in for the values of functions that have not been measured.
 	usualBytes   int64
 	usualRunTime time.Duration
 
-	unmeasured chan struct{} // function.measured of such a function
-	visits     int
-	work       time.Duration // the run time of the visited calls
+	unmeasured  chan struct{} // closed when a function whose size was missing has been measured
+	foundReader bool          // the program reads a large result
+	visits      int
+	work        time.Duration // the run time of the visited calls
 }
 
 func (s *search) outflow(call *Call, bytes int64) (out core.Outflow) {
 	for _, input := range call.inputs {
-		out.InputBytes += input.function.bytes / input.uses
+		out.InputBytes += input.function.bytes / input.uses * call.inputCount / int64(len(call.inputs))
 	}
 	out.Bytes = max(0, s.bytesToSend(call, bytes, s.usualRunTime)-out.InputBytes)
-	out.Work = s.work
+	out.Work, out.IsForJoin = s.work, !s.foundReader
 	return out
 }
 
 func (s *search) sizeOf(call *Call) int64 {
-	if call.function.measured != nil {
+	if call.function.measured != nil && call.function.pending > 1 { // another call may show the size
 		s.unmeasured = call.function.measured
 		return s.usualBytes
 	}
@@ -158,6 +164,7 @@ func (s *search) sizeOf(call *Call) int64 {
 func (s *search) bytesToSend(call *Call, own int64, runTime time.Duration) (bytes int64) {
 	s.work += runTime
 	if own == 0 || call.isAwaited || call.uses == 0 && call.function.isRead {
+		s.foundReader = s.foundReader || own > 0
 		return own
 	}
 	for _, user := range call.users {
@@ -176,7 +183,7 @@ func (s *search) bytesToSend(call *Call, own int64, runTime time.Duration) (byte
 
 // bytesBeside returns the size of the results that a call joins with one of its inputs.
 func (s *search) bytesBeside(c, input *Call) (bytes int64) {
-	for _, other := range c.inputs[:min(len(c.inputs), maxVisits)] {
+	for _, other := range c.inputs {
 		if other != input && other.uses <= maxUsesOfPart {
 			bytes += s.sizeOf(other)
 		}

@@ -85,7 +85,7 @@ func (x Exchange) Fetch(ctx context.Context, r Request) ([]byte, error) {
 }
 
 // A probe lasts for probeTime beyond probeRoundTrips, in which the stream opens and its window grows.
-const probeTime, probeRoundTrips = 50 * time.Millisecond, 4
+const probeTime, probeRoundTrips = 50 * time.Millisecond, 6
 
 // MeasureLink measures the named link by fetching the beginning of a result. Concurrent calls for one link share a transfer.
 func (x Exchange) MeasureLink(ctx context.Context, link string, r Request) {

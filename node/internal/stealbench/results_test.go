@@ -53,7 +53,7 @@ func TestResultsAreNotLeftBehindANarrowLink(t *testing.T) {
 func TestAResultThatShrinksStaysBehindANarrowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, shape{9, 1}, narrowZoneLink, labelled)
-		if r := c.runProgram(t, video(3, 1<<20).with()); r.efficiency < 0.7 {
+		if r := c.runProgram(t, video(9, 1<<20).with()); r.efficiency < 0.7 {
 			t.Errorf("the efficiency is %.2f, and the home node's zone alone could reach 0.67", r.efficiency)
 		}
 	})

@@ -25,6 +25,8 @@ const (
 const (
 	// BytesPerRoundTrip is the rate that a link is assumed to have until it has been measured: 10 Mbit/s at 100 ms.
 	BytesPerRoundTrip = 128 << 10
+	// maxCoreRatio is how many times the cores of the home node's rack or zone another one must exceed to host a graph's joins.
+	maxCoreRatio = 4
 	// A node without labels counts as being in the home node's rack or zone if its round trip is below these.
 	rackRTT, zoneRTT = time.Millisecond, 4 * time.Millisecond
 )
@@ -32,8 +34,10 @@ const (
 // A Link connects a zone, a rack or a node to the others.
 type Link struct {
 	Name           string
+	Cores          int64         // of the nodes behind the link that accept calls
 	SecondsPerByte [2]float64    // by direction; 0 if unknown
 	ResultsEndAt   time.Duration // when the link will have carried the results that are bound for the home node
+	leastGuess     float64       // a lower limit for the guess at SecondsPerByte
 }
 
 // LinkNames returns the names of the links above a member. Distant members without labels are assumed to share a zone if
@@ -65,6 +69,23 @@ func TierBetween[T comparable](a, b [Tiers]T) (tier int) {
 	return tier
 }
 
+// LimitGuesses lets an unmeasured link between racks or zones count as no faster than the best link of each tier below it.
+// Otherwise calls would avoid a link that is known to be slow by crossing one that is even slower.
+func LimitGuesses(sites map[proto.PeerID]*Site) {
+	limit := 0.0
+	for tier := Tiers - 1; tier >= 0; tier-- {
+		best := 0.0
+		for _, site := range sites {
+			link := site.Links[tier]
+			link.leastGuess = limit
+			if measured := link.SecondsPerByte[Outbound]; measured > 0 {
+				best = min(cmp.Or(best, measured), measured)
+			}
+		}
+		limit = max(limit, best)
+	}
+}
+
 // A way is the path from one site to another.
 type way struct {
 	tier           int
@@ -80,7 +101,7 @@ func wayBetween(from, to *Site) way {
 		w.rtt = max(min(w.rtt, rackRTT), (from.RTT - to.RTT).Abs())
 	}
 	measured := max(w.out.SecondsPerByte[Outbound], w.into.SecondsPerByte[Inbound])
-	w.secondsPerByte = cmp.Or(measured, max(w.rtt, rackRTT).Seconds()/BytesPerRoundTrip)
+	w.secondsPerByte = cmp.Or(measured, max(max(w.rtt, rackRTT).Seconds()/BytesPerRoundTrip, w.out.leastGuess))
 	return w
 }
 
@@ -88,10 +109,10 @@ func (w way) timeFor(bytes int64) time.Duration {
 	return time.Duration(min(float64(bytes)*w.secondsPerByte, proto.MaxRunTimeSample.Seconds()) * float64(time.Second))
 }
 
-// A Return is the way of results from a site to the home node.
+// A Return is the path that results take from a site to the home node.
 type Return struct{ way }
 
-// NewReturn returns the way from a site to the site of the home node, which may be the same.
+// NewReturn returns the path from a site to the site of the home node, which may be the same.
 func NewReturn(from, home *Site) Return { return Return{wayBetween(from, home)} }
 
 // Link returns the link over which the results leave the site's zone, rack or node.
@@ -103,20 +124,35 @@ func (r Return) IsMeasured() bool { return r.out.SecondsPerByte[Outbound] > 0 }
 // LeavesRack reports whether the site is outside the home node's rack.
 func (r Return) LeavesRack() bool { return r.tier < Tiers-1 }
 
-// Delay returns how long a result that exists from the given time on needs to arrive, behind the reserved results.
-func (r Return) Delay(bytes int64, at time.Duration) time.Duration {
-	if r.out == r.into {
-		return 0
+// Counts reports whether an outflow has to take this path. Results can be joined anywhere in the home node's rack, and also in
+// a rack or zone that has far more cores than the home node's.
+func (r Return) Counts(out proto.Outflow) bool {
+	if r.out == r.into || out.Bytes == 0 {
+		return false
 	}
-	return max(at, r.out.ResultsEndAt, r.into.ResultsEndAt) - at + r.timeFor(bytes)
+	return !out.IsForJoin || r.LeavesRack() && r.out.Cores <= maxCoreRatio*r.into.Cores
 }
 
-// Reserve queues a result, and returns the links that have changed.
-func (r Return) Reserve(bytes int64, at time.Duration) []*Link {
-	if r.out == r.into || bytes == 0 {
+// HasCoresAtHome reports whether calls can run on the home node's side of the path.
+func (r Return) HasCoresAtHome() bool { return r.into.Cores > 0 }
+
+// Delay returns how long a result that exists from the given time on needs to arrive, behind the reserved results.
+func (r Return) Delay(out proto.Outflow, at time.Duration) time.Duration {
+	if !r.Counts(out) {
+		return 0
+	}
+	return max(at, r.out.ResultsEndAt, r.into.ResultsEndAt) - at + r.timeFor(out.Bytes)
+}
+
+// Reserve queues a result, and returns the links that it crosses.
+func (r Return) Reserve(out proto.Outflow, at time.Duration) []*Link {
+	if !r.Counts(out) {
 		return nil
 	}
-	r.out.ResultsEndAt = max(at, r.out.ResultsEndAt) + r.timeFor(bytes)
-	r.into.ResultsEndAt = max(at, r.into.ResultsEndAt) + r.timeFor(bytes)
+	r.out.ResultsEndAt = max(at, r.out.ResultsEndAt) + r.timeFor(out.Bytes)
+	if !out.IsForJoin {
+		lastHop := way{secondsPerByte: r.into.SecondsPerByte[Inbound]}
+		r.into.ResultsEndAt = max(at, r.into.ResultsEndAt) + lastHop.timeFor(out.Bytes)
+	}
 	return []*Link{r.out, r.into}
 }
