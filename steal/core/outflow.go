@@ -15,8 +15,9 @@ import (
 const (
 	// outflowTTL is how long a reported result stands for the other calls of its function.
 	outflowTTL = 10 * time.Minute
-	// A call is repeated if its result needs more than minTransferPerWork times as long to travel as to be computed.
-	minTransferPerWork = 2
+	// A call is repeated if its result needs more than minTransferPerWork times as long to travel as to be computed,
+	// and minGainByRepeat in addition.
+	minTransferPerWork, minGainByRepeat = 2, 50 * time.Millisecond
 	// slowestLinkRate is the lowest rate, in bytes per second, that an unmeasured link is expected to have.
 	slowestLinkRate = 256 << 10
 )
@@ -95,7 +96,7 @@ func (c *Core) JudgeResult(r ResultStored) (repeatWithin time.Duration, unmeasur
 		return 0, ""
 	}
 	path := c.returnFrom(r.At)
-	limit, delay, cores := minTransferPerWork*r.Work+startTolerance, path.Delay(r.Outflow, c.step.Now), path.Link().Cores
+	limit, delay, cores := minTransferPerWork*r.Work+minGainByRepeat, path.Delay(r.Outflow, c.step.Now), path.Link().Cores
 	switch {
 	case delay == 0 || !path.LeavesRack() || !path.HasCoresAtHome():
 		return 0, ""

@@ -20,8 +20,8 @@ import (
 const (
 	// maxVisits limits the later calls that one estimate looks at. More work than that is assumed to justify any transfer.
 	maxVisits = 64
-	// maxUsesOfPart is the number of uses above which a result counts as shared, so that every node will have a copy anyway.
-	maxUsesOfPart = 8
+	// A result with more than maxUseRatio times the uses of another one is shared data, which travels to that result's node.
+	maxUseRatio = 8
 )
 
 // A Graph holds the calls of one home node that have not ended. The zero value is empty. It is safe for concurrent use.
@@ -184,7 +184,7 @@ func (s *search) bytesToSend(call *Call, own int64, runTime time.Duration) (byte
 // bytesBeside returns the size of the results that a call joins with one of its inputs.
 func (s *search) bytesBeside(c, input *Call) (bytes int64) {
 	for _, other := range c.inputs {
-		if other != input && other.uses <= maxUsesOfPart {
+		if other != input && other.uses <= maxUseRatio*input.uses {
 			bytes += s.sizeOf(other)
 		}
 	}

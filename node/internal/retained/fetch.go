@@ -44,6 +44,8 @@ type Request struct {
 	Ref
 	Function string      // the function as whose argument the value is encoded; if empty, it is encoded as a result
 	Home     core.PeerID // the node that learns how fast the transfer is
+
+	onFirstByte func() // may be nil
 }
 
 // Fetch returns a result that another node keeps.
@@ -84,8 +86,8 @@ func (x Exchange) Fetch(ctx context.Context, r Request) ([]byte, error) {
 	return nil, ErrGone
 }
 
-// A probe lasts for probeTime beyond probeRoundTrips, in which the stream opens and its window grows.
-const probeTime, probeRoundTrips = 50 * time.Millisecond, 6
+// From its first byte on, a probe lasts for probeTime beyond probeRoundTrips, in which the stream's window grows.
+const probeTime, probeRoundTrips = 50 * time.Millisecond, 4
 
 // MeasureLink measures the named link by fetching the beginning of a result. Concurrent calls for one link share a transfer.
 func (x Exchange) MeasureLink(ctx context.Context, link string, r Request) {
@@ -99,8 +101,11 @@ func (x Exchange) MeasureLink(ctx context.Context, link string, r Request) {
 	}
 	defer close(done)
 	defer x.probes.Delete(link)
-	ctx, cancel := context.WithTimeout(ctx, probeTime+probeRoundTrips*x.Host.RTT(r.Node))
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	end := time.AfterFunc(firstFetchTimeout, cancel)
+	defer end.Stop()
+	r.onFirstByte = func() { end.Reset(probeTime + probeRoundTrips*x.Host.RTT(r.Node)) }
 	_, _ = x.FetchShared(ctx, ctx, r) // only the measurement matters
 }
 
@@ -129,6 +134,9 @@ func (x Exchange) fetchOnce(ctx context.Context, from string, r Request, timeout
 		return nil, cmp.Or[error](err, referral.Parse(string(reason)), &Refusal{string(reason)})
 	case size > home.MaxResult:
 		return nil, fmt.Errorf("%w: the call's result is too large (%d bytes)", home.ErrTooMany, size)
+	}
+	if r.onFirstByte != nil {
+		r.onFirstByte()
 	}
 	meter := &meteredReader{stream: s, host: x.Host, since: time.Now(), sample: core.Fetched{Home: r.Home, Transfer: core.Transfer{From: core.PeerID(from)}}}
 	defer meter.report()
