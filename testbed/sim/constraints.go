@@ -106,7 +106,8 @@ func (c *checker) checkMaxRunning(f *jobState, n *node) {
 
 // checkHedge checks a grant that gives a task a second concurrent attempt. Only tasks that tolerate copies may be
 // hedged, and a home may hedge at most 5 % of a job's tasks, or one task, by its own decision. That limit does not
-// apply to the tasks of a node that may be slow, because a job has to escape from all cores of such a node.
+// apply to the tasks of a node that may be slow, because a job has to escape from all cores of such a node. Nor does it
+// apply to calls with large inputs, all of which may be waiting for a narrow link.
 func (c *checker) checkHedge(f *jobState, from, to *node, p *core.Part) {
 	if from != f.home || from.life != f.homeLife || from.core.Out(f.id, p.Lo) < 2 {
 		return
@@ -125,7 +126,7 @@ func (c *checker) checkHedge(f *jobState, from, to *node, p *core.Part) {
 		}
 	}
 	leavesSlowNode := slices.ContainsFunc(f.tasks[p.Lo].holders, func(n *node) bool { return f.mayBeSlower(n, to) })
-	if two > max(1, len(f.tasks)/20) && !leavesSlowNode {
+	if two > max(1, len(f.tasks)/20) && !leavesSlowNode && c.w.specs[f.id].terms.Stage != core.LargeInputs {
 		c.failTask(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
 	}
 	c.w.hedges++
