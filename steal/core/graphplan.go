@@ -24,6 +24,8 @@ const (
 	// planHorizon is how much earlier than necessary a call becomes due, and the shortest time after which a plan is
 	// renewed without an event.
 	planHorizon = 20 * time.Millisecond
+	// decodingPerByte is roughly what a peer spends on each use of an input, even if it has a copy.
+	decodingPerByte = time.Nanosecond
 )
 
 // A graphPlan is one pass over the waiting calls.
@@ -343,6 +345,9 @@ func (p *graphPlan) assignCalls() {
 func (p *graphPlan) soonestNode(k *graphCall, q *callQueue) (best *planNode, runTime time.Duration) {
 	now, lowest, runTimes := p.core.step.Now, proto.Never, q.runTimes
 	for i, n := range p.nodes {
+		if n.link == p.core.self && runTimes[i] > 0 && p.isTooShortToSend(k, n, runTimes[i]) {
+			return n, runTimes[i]
+		}
 		if runTimes[i] == 0 || n.FreeAt[0]-now+runTimes[i] >= lowest || n.link.recentlyRefused(now, k.job.id, proto.Single(k.index)) {
 			continue
 		}
@@ -355,6 +360,19 @@ func (p *graphPlan) soonestNode(k *graphCall, q *callQueue) (best *planNode, run
 		}
 	}
 	return best, runTime
+}
+
+// isTooShortToSend reports whether the home node has a call's inputs, will soon have a core, and runs the call in less time than
+// a peer would need to decode the inputs.
+func (p *graphPlan) isTooShortToSend(k *graphCall, home *planNode, runTime time.Duration) bool {
+	now, decoding := p.core.step.Now, time.Duration(0)
+	if runTime >= minRoundRunTime || home.availability != dealable || home.FreeAt[0] >= now+startTolerance {
+		return false
+	}
+	for _, in := range k.inputs {
+		decoding += time.Duration(in.Bytes) * decodingPerByte
+	}
+	return runTime < decoding && p.tentative.Forecast(k.inputs, &home.Site, now).At == now
 }
 
 // waitForOffer estimates how long it takes until a node asks for a call. A node that has not come is expected to take as long
