@@ -64,6 +64,9 @@ func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 			continue
 		}
 		m, ok := c.Member(change.ID)
+		if !ok && r.hasDeparted(change.ID.String()) {
+			continue // nothing needs saving, and waking the recorder would scan all jobs
+		}
 		if !ok { // the member was expelled, or gossip has dropped it
 			m = gossip.Member{ID: change.ID}
 		}
@@ -72,6 +75,13 @@ func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 		}
 	}
 	return nil
+}
+
+// hasDeparted reports whether a member is already known to have left or failed.
+func (r *roster) hasDeparted(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.byID[id].Gone.IsZero()
 }
 
 // observe records the state of a member. A zero m.State means that gossip has dropped the member.

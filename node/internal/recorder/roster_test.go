@@ -1,6 +1,7 @@
 package recorder
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -56,6 +57,31 @@ func TestARosterRemembersWhichMembersLeftWithFailures(t *testing.T) {
 		r.observe(&gossip.Member{ID: "laptop"}, now)
 		if all := r.snapshot().Members; len(all) != 1 || all[0].Clean != clean {
 			t.Errorf("a member has left with %d failed jobs: %+v", failed, all)
+		}
+	}
+}
+
+// A forgetfulCluster lists one member, and then reports that gossip has dropped it.
+type forgetfulCluster struct {
+	Cluster
+	member gossip.Member
+}
+
+func (c forgetfulCluster) Members() []gossip.Member           { return []gossip.Member{c.member} }
+func (forgetfulCluster) Member(peer.ID) (gossip.Member, bool) { return gossip.Member{}, false }
+
+func (c forgetfulCluster) Watch(context.Context) <-chan gossip.Change {
+	changes := make(chan gossip.Change, 1)
+	changes <- gossip.Change{ID: c.member.ID, What: gossipcore.ChangedState}
+	close(changes)
+	return changes
+}
+
+func TestDroppingADepartedMemberDoesNotWakeTheRecorder(t *testing.T) {
+	for state, want := range map[gossipcore.State]bool{gossipcore.Alive: true, gossipcore.Left: false, gossipcore.Failed: false} {
+		cluster, woken := forgetfulCluster{member: gossip.Member{ID: "laptop", State: state}}, false
+		if err := new(roster).follow(t.Context(), cluster, func() { woken = true }); err != nil || woken != want {
+			t.Errorf("dropping a member in the state %v: woken is %v, want %v (%v)", state, woken, want, err)
 		}
 	}
 }
