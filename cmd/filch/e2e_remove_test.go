@@ -42,6 +42,9 @@ func TestALostMachineIsForgotten(t *testing.T) {
 	if err == nil || !strings.Contains(string(out), "expelled: lost") || !strings.Contains(string(out), "no route to host") {
 		t.Errorf("%v: %s", err, out)
 	}
+	if !strings.Contains(string(out), "expelled from the cluster, but its files remain") {
+		t.Errorf("the last line does not say that the expulsion has taken effect: %s", out)
+	}
 	if left, _ := os.ReadFile(machines); string(left) != "pc2 other\n" {
 		t.Errorf("left: %q", left)
 	}

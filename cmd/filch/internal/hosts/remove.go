@@ -114,6 +114,9 @@ func (r *removeOptions) remove(c *cobra.Command, host addedHost) error {
 			forgetNode(ctx, client, cmp.Or(n.ID, host.nodeID), target)
 		}
 	}
+	if err != nil && r.expel {
+		err = fmt.Errorf("expelled from the cluster, but its files remain on the machine: %w", err)
+	}
 	report.printResult(h.name, err, "removed", h.facts.SelectionAdvice())
 	return report.close()
 }
