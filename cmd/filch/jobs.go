@@ -204,7 +204,10 @@ func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w, notice
 		return render.WriteJSON(w, jobs)
 	}
 	defer fmt.Fprint(notices, render.JobWarnings(jobs...)) // they follow the table
-	if _, err = io.WriteString(w, l.page.JobTable(jobs)+render.JobNotes(jobs, l.homeNode)+sentJobNotes(jobs, unreported)); err != nil || l.homeNode != "" {
+	if _, err = io.WriteString(w, l.page.JobTable(jobs)); err != nil {
+		return err
+	}
+	if _, err = io.WriteString(w, render.JobNotes(jobs, l.homeNode)+sentJobNotes(jobs, unreported)); err != nil || l.homeNode != "" {
 		return err
 	}
 	_, err = io.WriteString(w, summarizeRemoteWork(ctx, c, jobs))

@@ -200,6 +200,15 @@ func (c *Client) openWithBody(ctx context.Context, method, path string, content 
 	if err != nil {
 		return nil, err
 	}
+	resp, err := c.send(r)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
+}
+
+// send sends a request, and returns the response if its status is 200. A refusal is returned as an *Error.
+func (c *Client) send(r *http.Request) (*http.Response, error) {
 	defer c.startSlowTimer(r)()
 	resp, err := c.http.Do(r)
 	if err != nil {
@@ -210,12 +219,12 @@ func (c *Client) openWithBody(ctx context.Context, method, path string, content 
 		return nil, &noResponseError{c.socket, err}
 	}
 	if resp.StatusCode == http.StatusOK {
-		return resp.Body, nil
+		return resp, nil
 	}
 	defer resp.Body.Close()
 	refusal := &Error{Status: resp.StatusCode}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxEventBytes)).Decode(refusal); err != nil || refusal.Message == "" {
-		return nil, fmt.Errorf("the node at %s answered the request for %s with HTTP status %s", c.socket, path, resp.Status)
+		return nil, fmt.Errorf("the node at %s answered the request for %s with HTTP status %s", c.socket, r.URL.RequestURI(), resp.Status)
 	}
 	return nil, refusal
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -27,12 +28,25 @@ func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
 	if away, err := s.forward(w, r, q.Get("home")); away || err != nil {
 		return err
 	}
+	if backend, ok := s.backend.(jobStreamer); ok && acceptsJobStream(r) {
+		return s.streamJobs(w, r, backend)
+	}
 	jobs, err := s.selectJobs(r.Context(), q)
-	all := Jobs{Jobs: jobs, Left: s.jobs.Left(), Room: s.jobs.Room()}
-	if sender := s.senderFor(r); sender != nil && err == nil && q.Get("sent") == "true" {
+	if err != nil {
+		return err
+	}
+	all := s.jobsElsewhere(r)
+	all.Jobs = jobs
+	return writeJSON(w, all, nil)
+}
+
+// jobsElsewhere returns the response to a request for the list of jobs, without the node's own jobs.
+func (s *Server) jobsElsewhere(r *http.Request) Jobs {
+	all := Jobs{Left: s.jobs.Left(), Room: s.jobs.Room()}
+	if sender := s.senderFor(r); sender != nil && r.URL.Query().Get("sent") == "true" {
 		all.Sent, all.Unreported = sender.SentJobs(r.Context())
 	}
-	return writeJSON(w, all, err)
+	return all
 }
 
 // A jobSelector is a Backend that can skip most of the jobs whose START.NUMBER is not wanted.
@@ -63,12 +77,27 @@ func withoutHome(id string) string { return id[strings.LastIndexByte(id, '/')+1:
 // listJobs requests GET /v1/jobs with a query, which is empty or begins with "?".
 func (c *Client) listJobs(ctx context.Context, query string) (all Jobs, err error) {
 	path := jobsPath + query
-	body, err := c.open(ctx, http.MethodGet, path)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://filch"+path, nil)
 	if err != nil {
 		return all, err
 	}
-	defer body.Close()
-	text, err := io.ReadAll(io.LimitReader(body, maxResponseBytes))
+	isOwnNode := !r.URL.Query().Has("home")
+	if isOwnNode {
+		r.Header.Set("Accept", jobStreamType)
+	}
+	resp, err := c.send(r)
+	if err != nil {
+		return all, err
+	}
+	defer resp.Body.Close()
+	body := io.LimitReader(resp.Body, maxResponseBytes)
+	if isOwnNode && resp.Header.Get("Content-Type") == jobStreamType {
+		if all, err = readJobStream(body); err != nil {
+			err = fmt.Errorf("the node at %s sent an incomplete or invalid list of jobs: %w", c.socket, err)
+		}
+		return all, err
+	}
+	text, err := io.ReadAll(body)
 	if err == nil {
 		// A Job is large, and the decoder would spend a third of its time on growing the slice.
 		all.Jobs = slices.Grow(all.Jobs, bytes.Count(text, []byte(`"submitted":`)))

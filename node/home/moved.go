@@ -32,6 +32,9 @@ func (k *output) leaveBehind(job string) {
 func (j *Job) FormerOutputs() []string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if len(j.printed.formerOutputSizes) == 0 { // a listing asks each of thousands of jobs
+		return nil
+	}
 	return slices.Collect(maps.Keys(j.printed.formerOutputSizes))
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
@@ -141,10 +142,24 @@ func (a *Backend) SelectedJobs(ctx context.Context, isWanted map[string]bool) ([
 	})
 }
 
+// StreamJobs is like Jobs, but describes each job only when the sequence reaches it.
+func (a *Backend) StreamJobs(ctx context.Context) (count int, jobs iter.Seq[control.Job], err error) {
+	return a.describeJobs(ctx, (*home.Table).Jobs)
+}
+
 func (a *Backend) listJobs(ctx context.Context, jobsOf func(*home.Table) []*home.Job) ([]control.Job, error) {
-	all := []control.Job{}
-	if err := a.CheckReady(); err != nil {
+	count, jobs, err := a.describeJobs(ctx, jobsOf)
+	all := make([]control.Job, 0, count) // never nil, which JSON prints as null
+	if err != nil {
 		return all, err
+	}
+	return slices.AppendSeq(all, jobs), nil
+}
+
+// describeJobs returns the views of the jobs that jobsOf selects, followed by the jobs that are no longer in the job table.
+func (a *Backend) describeJobs(ctx context.Context, jobsOf func(*home.Table) []*home.Job) (count int, views iter.Seq[control.Job], err error) {
+	if err := a.CheckReady(); err != nil {
+		return 0, nil, err
 	}
 	jobs := jobsOf(a.parts.Table)
 	var members []control.Member // only unfinished jobs need them
@@ -152,15 +167,20 @@ func (a *Backend) listJobs(ctx context.Context, jobsOf func(*home.Table) []*home
 		members = a.members.Members()
 	}
 	cores, shares := memberCoresFunc(members), a.jobShares(ctx, members)
-	all = slices.Grow(all, len(jobs))
 	a.parts.Failover.FindFormerOutput(ctx, jobs...)
-	for _, j := range jobs {
-		v := a.ViewJob(j)
-		v.Share = shares[j.ID]
-		a.addProgress(ctx, j, &v, members, cores)
-		all = append(all, apiview.Redact(ctx, j, v))
-	}
-	return append(all, slices.Concat(a.parts.Failover.MovedOrCutOffJobs(), a.lostJobs())...), nil // never nil, which JSON prints as null
+	others := slices.Concat(a.parts.Failover.MovedOrCutOffJobs(), a.lostJobs())
+	return len(jobs) + len(others), func(yield func(control.Job) bool) {
+		var view control.Job // it escapes to the heap, so one variable serves all jobs
+		for _, j := range jobs {
+			view = a.ViewJob(j)
+			view.Share = shares[j.ID]
+			a.addProgress(ctx, j, &view, members, cores)
+			if !yield(apiview.Redact(ctx, j, view)) {
+				return
+			}
+		}
+		slices.Values(others)(yield)
+	}, nil
 }
 
 // findJob returns the job of this node with the given ID, in any form that ParseJob accepts.

@@ -2,6 +2,7 @@ package proto
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
@@ -18,7 +19,12 @@ type JobID struct {
 	Seq  uint64 // the home node's start count in the upper 32 bits, and the job's number since that start in the lower
 }
 
-func (j JobID) String() string { return fmt.Sprintf("%s/%d.%d", j.Home, j.Seq>>32, uint32(j.Seq)) }
+func (j JobID) String() string {
+	var buffer [len("/4294967295.4294967295")]byte
+	seq := strconv.AppendUint(append(buffer[:0], '/'), j.Seq>>32, 10)
+	seq = strconv.AppendUint(append(seq, '.'), uint64(uint32(j.Seq)), 10)
+	return string(j.Home) + string(seq)
+}
 
 // A Span is the half-open interval of task indices [Lo, Hi) of one job.
 type Span struct{ Lo, Hi uint64 }

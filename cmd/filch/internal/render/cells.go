@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -52,7 +53,7 @@ func StateCell(state string) Cell {
 }
 
 // CountCell returns the cell for a count.
-func CountCell(n int) Cell { return Cell{fmt.Sprint(n), float64(n)} }
+func CountCell(n int) Cell { return Cell{strconv.Itoa(n), float64(n)} }
 
 // FailedCell returns the cell for a number of failures, which is red unless the number is 0.
 func FailedCell(n int) Cell {

@@ -72,15 +72,16 @@ func ListedJobRef(j *control.Job) string {
 
 // JobTable draws the jobs that one node lists.
 func (p Page) JobTable(jobs []control.Job) string {
-	var rows [][]Cell
-	for _, j := range jobs {
+	rows, now := make([][]Cell, 0, len(jobs)), time.Now()
+	for i := range jobs {
+		j := &jobs[i]
 		runs := j.Runs
 		if j.Next != "" {
 			runs += ", continued as " + j.Next
 		}
 		rows = append(rows, []Cell{
-			TextCell(ListedJobRef(&j)), TextCell(JobName(&j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
-			AgeCell(j.Submitted, time.Now()), {Text: formatElapsed(j.Submitted, j.Ended)}, TimeLeftCell(&j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
+			TextCell(ListedJobRef(j)), TextCell(JobName(j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
+			AgeCell(j.Submitted, now), {Text: formatElapsed(j.Submitted, j.Ended)}, TimeLeftCell(j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
 		})
 	}
 	return p.Table([]Column{

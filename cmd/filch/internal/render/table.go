@@ -1,6 +1,7 @@
 package render
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"os"
@@ -145,13 +146,13 @@ func textWidth(text string) int {
 	return len(text)
 }
 
-// usualLineBytes is enough for most rows of a table.
-const usualLineBytes = 128
-
 // RowLine draws one row in columns of the given widths.
 func RowLine(columns []Column, widths []int, row []Cell) string {
-	var b strings.Builder
-	b.Grow(usualLineBytes)
+	return string(appendRow(nil, columns, widths, row))
+}
+
+// appendRow appends the result of RowLine to line.
+func appendRow(line []byte, columns []Column, widths []int, row []Cell) []byte {
 	for i, w := range widths {
 		if w == 0 {
 			continue
@@ -164,10 +165,10 @@ func RowLine(columns []Column, widths []int, row []Cell) string {
 		case columns[i].Shorten == CutEnd:
 			text = ansi.Truncate(text, w, "…")
 		}
-		b.WriteString(text)
-		b.WriteString(strings.Repeat(" ", w-textWidth(text)+columnGap))
+		line = append(line, text...)
+		line = append(line, strings.Repeat(" ", w-textWidth(text)+columnGap)...)
 	}
-	return strings.TrimRight(b.String(), " ")
+	return bytes.TrimRight(line, " ")
 }
 
 // A Page describes the terminal on which a command prints its tables. The zero Page stands for a pipe or a file.
@@ -196,11 +197,23 @@ func (p Page) Table(columns []Column, rows [][]Cell) string {
 		removeColours(rows)
 	}
 	widths := ColumnWidths(columns, rows, p.Width)
-	lines := make([]string, 0, len(rows)+1)
-	for _, row := range append([][]Cell{HeaderCells(columns)}, rows...) {
-		lines = append(lines, TruncateLine(RowLine(columns, widths, row), p.Width))
+	line := appendRow(nil, columns, widths, HeaderCells(columns))
+	var text strings.Builder
+	text.Grow((len(rows) + 1) * (len(line) + columnGap)) // most rows are about as long as the header
+	writeLine := func() {
+		if p.Width > 0 && textWidth(string(line)) > p.Width {
+			text.WriteString(TruncateLine(string(line), p.Width))
+		} else {
+			text.Write(line)
+		}
+		text.WriteByte('\n')
 	}
-	return strings.Join(lines, "\n") + "\n"
+	writeLine()
+	for _, row := range rows {
+		line = appendRow(line[:0], columns, widths, row)
+		writeLine()
+	}
+	return text.String()
 }
 
 // removeColours replaces the text of each cell with its plain text.
