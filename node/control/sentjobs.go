@@ -81,15 +81,32 @@ func (s *Server) checkRetry(r *http.Request, id, verb string) error {
 	return &Error{Status: http.StatusConflict, Message: "the files of job " + truncateForQuoting(id) + " must be sent again to retry it", Reason: ReasonNeedsFiles, Hint: `use "filch retry" of the same release as this node`}
 }
 
-// recordForwarded returns a function for httputil.ReverseProxy.ModifyResponse, which records the jobs that the
-// forwarded request r creates. It returns nil if r creates none. A restricted member could name the jobs of other nodes, so
-// its answer is not recorded.
-func (s *Server) recordForwarded(r *http.Request, way http.RoundTripper) func(*http.Response) error {
+// An endRecorder is a SenderBackend that can record the end of a job which it remembers. It ignores other jobs.
+type endRecorder interface{ RecordEnd(Job) }
+
+// recorderFor returns the function that records the answer to a forwarded request, or nil if the request neither creates
+// jobs nor waits for one.
+func (s *Server) recorderFor(r *http.Request) func(*Submitted) {
 	sender := s.senderFor(r)
-	if _, verb := splitJobPath(r); sender == nil || r.Method != http.MethodPost || verb != "retry" && r.URL.Path != "/"+Version+"/jobs" {
+	if sender == nil || r.Method != http.MethodPost {
 		return nil
 	}
-	if LeadsToRestricted(way) {
+	_, verb := splitJobPath(r)
+	if verb == "retry" || r.URL.Path == jobsPath {
+		return func(answer *Submitted) { sender.RecordSent(answer.Jobs()) }
+	}
+	if recorder, ok := sender.(endRecorder); ok && verb == "wait" {
+		return func(answer *Submitted) { recorder.RecordEnd(answer.Job) }
+	}
+	return nil
+}
+
+// recordForwarded returns a function for httputil.ReverseProxy.ModifyResponse, which records the jobs in the answer to the
+// forwarded request r. It returns nil if there is nothing to record. A restricted member could name the jobs of other nodes,
+// so its answer is not recorded.
+func (s *Server) recordForwarded(r *http.Request, way http.RoundTripper) func(*http.Response) error {
+	record := s.recorderFor(r)
+	if record == nil || LeadsToRestricted(way) {
 		return nil
 	}
 	return func(resp *http.Response) error {
@@ -101,7 +118,7 @@ func (s *Server) recordForwarded(r *http.Request, way http.RoundTripper) func(*h
 		resp.Body = io.NopCloser(bytes.NewReader(b))
 		var submitted Submitted
 		if err == nil && json.Unmarshal(b, &submitted) == nil {
-			sender.RecordSent(submitted.Jobs())
+			record(&submitted)
 		}
 		return err
 	}

@@ -178,6 +178,9 @@ func (a *Backend) Left() []control.Job {
 // RecordSent implements control.SenderBackend.
 func (a *Backend) RecordSent(jobs []control.Job) { a.parts.Files.Remote.Sent.Add(jobs) }
 
+// RecordEnd records the end of a job that was submitted through this node, and ignores other jobs.
+func (a *Backend) RecordEnd(j control.Job) { a.parts.Files.Remote.Sent.RecordEnd(j) }
+
 // SentJobs implements control.SenderBackend.
 func (a *Backend) SentJobs(ctx context.Context) (jobs []control.Job, unreported []string) {
 	return a.parts.Failover.WithOrphans(a.parts.Files.Remote.Sent.Jobs(ctx)), a.parts.Files.Remote.Unreported()

@@ -53,8 +53,9 @@ type Config struct {
 type List struct {
 	config Config
 
-	mu   sync.Mutex // guards jobs and the file
-	jobs []entry    // oldest first
+	mu        sync.Mutex // guards the fields below and the file
+	jobs      []entry    // oldest first
+	isUnsaved bool       // RecordEnd has changed jobs since the last save
 }
 
 // An entry is a job in the list.
@@ -130,6 +131,18 @@ func (l *List) Update(jobs []control.Job, submitted time.Time) {
 	}
 }
 
+// RecordEnd records the state of a listed job that has ended, so that it is not shown as running once its home node is
+// gone. A user may wait for thousands of jobs in a row, so the change is saved only with the next one, or the next listing.
+func (l *List) RecordEnd(j control.Job) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range l.jobs {
+		if e := &l.jobs[i]; e.Job.ID == j.ID && j.Ended != nil {
+			l.isUnsaved = e.set(j) || l.isUnsaved
+		}
+	}
+}
+
 // set replaces the job's state, and reports whether the difference is worth a write to the disk. The counts of a
 // running job change all the time, and are not.
 func (e *entry) set(j control.Job) (changed bool) {
@@ -159,7 +172,7 @@ func (l *List) save() {
 			}
 		}
 	}
-	l.jobs = l.jobs[max(0, len(l.jobs)-maxJobs):]
+	l.jobs, l.isUnsaved = l.jobs[max(0, len(l.jobs)-maxJobs):], false
 	if l.config.Dir == "" {
 		return
 	}
@@ -312,7 +325,8 @@ func (l *List) apply(ids []string, answers map[string]answer) (moved bool) {
 		}
 		kept = append(kept, e)
 	}
-	if l.jobs = kept; changed {
+	l.jobs = kept
+	if changed || l.isUnsaved {
 		l.save()
 	}
 	return moved

@@ -108,6 +108,19 @@ func TestOnlyJobsThatCanMoveAreSearchedFor(t *testing.T) {
 	}
 }
 
+func TestAJobThatWasAwaitedIsNotListedAsRunning(t *testing.T) {
+	c := &cluster{dir: t.TempDir()}
+	l := c.open()
+	l.Add([]control.Job{job("a/1.1", control.JobRunning)})
+	l.RecordEnd(job("a/1.1", control.JobDone))
+	l.RecordEnd(job("a/1.2", control.JobDone)) // another machine has submitted this job
+	expect(t, l, "a/1.1 done?")
+	expect(t, c.open(), "a/1.1 done?")
+	if len(c.searched) > 0 {
+		t.Errorf("the cluster was searched for %v", c.searched)
+	}
+}
+
 func TestAListingReadsTheMembersOnce(t *testing.T) {
 	c := new(cluster)
 	l := c.open()
