@@ -235,3 +235,31 @@ func TestARestartedHomeCompletesACancel(t *testing.T) {
 		t.Errorf("%d tasks of it were started: %+v", len(w.Runs["home"]), w.Did["home"])
 	}
 }
+
+// TestAHomeNodeThatIsLongGoneIsRarelyDialled: an old node keeps outcomes for many home nodes that never return. One that
+// does return gets its outcome at once.
+func TestAHomeNodeThatIsLongGoneIsRarelyDialled(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "worker": 1})
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Submit("home", 1, Terms{Name: "c", Kind: task.KindProc, Durable: true})
+	w.Settle()
+	w.Lost = between("home", "worker")
+	if w.Done("worker", time.Second) != 1 {
+		t.Fatalf("the worker has not run the task: %v", w)
+	}
+	w.Step("worker", Members{List: []Member{{Peer: "worker"}}})
+	w.Pass(6 * time.Minute)
+	uplink := w.Nodes["worker"].Leases.Uplink("home")
+	before := EpochOf(uplink)
+	w.Pass(time.Hour + 2*time.Minute)
+	if dials := EpochOf(uplink) - before; dials > 13 {
+		t.Errorf("the home node was dialled %d times in an hour", dials)
+	}
+	w.Lost = nil
+	w.Members()
+	w.Pass(time.Second)
+	if len(CommitsOf(w, "home", 0)) != 1 {
+		t.Errorf("the outcome has not arrived a second after the home node's return: %v", w)
+	}
+}

@@ -19,6 +19,9 @@ const (
 	// minRedialDelay and maxRedialDelay bound the backoff between reconnects.
 	minRedialDelay = 50 * time.Millisecond
 	maxRedialDelay = 2 * time.Second
+	// A grantor that is no member, and has been silent for longAbsence, is dialled only at that interval. An old node may
+	// hold outcomes for many such grantors, and gossip reports the return of each.
+	longAbsence = 5 * time.Minute
 	// maxResendInterval is the longest interval between retransmissions of an unacknowledged outcome.
 	maxResendInterval = 30 * time.Second
 	// MaxClaimsPerFrame limits the pieces that a holder lists in one frame. At about 100 bytes each, they stay below 64 KiB.
@@ -61,6 +64,7 @@ type Uplink struct {
 	lastAckAt           time.Duration // when the peer last acknowledged anything
 	abandoned           bool          // this node gave up on the peer, but retains some started tasks
 	hasExited           bool          // a probe has not found the peer's process since the last Ack
+	awaitsMembership    bool          // redialAt is far away, because the peer is long gone
 	mustListAllClaims   bool          // the next heartbeat lists all held pieces
 	// nextResendAt is the earliest time at which outcomes are resent, since the home node's disk may be slow or full.
 	nextResendAt  time.Duration
@@ -162,8 +166,35 @@ func (l *Ledger) closeLink(u *Uplink) {
 	l.Emit(proto.Close{Peer: u.peer, Epoch: u.epoch})
 	u.redialAt = l.Now + l.Jitter(u.redialBackoff)
 	u.redialBackoff = min(2*u.redialBackoff, maxRedialDelay)
+	u.awaitsMembership = u.isLongGone()
+	if u.awaitsMembership {
+		u.redialAt = l.Now + longAbsence
+	}
 	l.observer.GrantorDisconnected(u, true)
 	l.WakeAt(u.redialAt)
+}
+
+// isLongGone reports whether this node holds tasks of a grantor that has been silent for longAbsence, and is no member.
+func (u *Uplink) isLongGone() bool {
+	if u.HoldsNothing() || u.Now-u.ackedBeatSentAt < longAbsence {
+		return false
+	}
+	_, isMember := u.Cluster.Find(u.peer)
+	return !isMember && len(u.Cluster.Members) > 0 // without a list, no return would be reported
+}
+
+// RedialReturnedGrantors ends the long pause before the next dial of each grantor that is a member again. It must be called
+// when the list of members has changed.
+func (l *Ledger) RedialReturnedGrantors() {
+	for _, u := range l.uplinks {
+		if !u.awaitsMembership {
+			continue
+		}
+		if _, isMember := l.Cluster.Find(u.peer); isMember {
+			u.awaitsMembership, u.redialAt = false, l.Now
+			l.WakeAt(l.Now)
+		}
+	}
 }
 
 // closeUnused closes a channel that is no longer needed.
