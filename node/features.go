@@ -57,7 +57,7 @@ func (w *work) newFailover(n *Node) *failover.Replicas {
 			return id, err
 		},
 		IsAlive: n.members.IsAlive, CheckAvailable: n.checkAvailable, AsUser: w.submitter.AsUser, Outputs: n.api.OutputsAnywhere, Cancel: n.api.CancelAnywhere,
-		RenewDirProof: w.submitter.RenewProof, IsRestricted: n.members.IsRestricted,
+		RenewDirProof: w.submitter.RenewProof, IsRestricted: n.members.IsRestricted, IsAliveWithoutJobs: n.members.IsAliveWithoutJobs,
 	}
 }
 

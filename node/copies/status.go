@@ -72,6 +72,14 @@ func (c *Copies) Silence(node string) succession.Silence {
 	return c.contacts.Silence(node, c.Clock())
 }
 
+// NoteSignOfLife restarts the Silence of a node that is known to be running, although it has sent nothing. That can only
+// delay a takeover.
+func (c *Copies) NoteSignOfLife(node string) {
+	c.contactsMu.Lock()
+	defer c.contactsMu.Unlock()
+	c.contacts.Heard(node, c.Clock())
+}
+
 func (c *Copies) noteContact(node string) {
 	c.contactsMu.Lock()
 	defer c.contactsMu.Unlock()

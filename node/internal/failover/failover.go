@@ -42,6 +42,8 @@ type Replicas struct {
 	FindNode func(name string) (core.PeerID, error)
 	ParseJob func(name string) (core.JobID, error)
 
+	// IsAliveWithoutJobs is like IsAlive, but also requires that the member announces no unfinished jobs.
+	IsAliveWithoutJobs func(id string) bool
 	// Ready returns an error while the node is still starting.
 	Ready func() error
 	// Describe sets the functions of a submission that was read from a job's log, which cannot store them. See

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -106,5 +107,40 @@ func TestAReplicaNamesOnlyASnapshot(t *testing.T) {
 		if checkSnapshotName(&command.Carry{Away: away}) == nil {
 			t.Errorf("a replica with the snapshot %+v is accepted", away)
 		}
+	}
+}
+
+// TestAnIdleHomeNodeIsRarelyPinged looks for a sign of life every 15 seconds for ten minutes, as a replica does.
+func TestAnIdleHomeNodeIsRarelyPinged(t *testing.T) {
+	const looks = 40
+	for _, test := range []struct {
+		home      string
+		hasJobs   bool
+		wantPings int
+	}{
+		{home: "idle", wantPings: 2},
+		{home: "busy", hasJobs: true, wantPings: looks},
+		{home: "dead but alive according to gossip", wantPings: looks},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			replicas := &Replicas{
+				Logs:               openLogs(t),
+				IsAlive:            func(string) bool { return true },
+				IsAliveWithoutJobs: func(string) bool { return !test.hasJobs },
+			}
+			var running sync.WaitGroup
+			chores, pings := newChoreSchedule(&running), 0
+			for range looks {
+				chores.endPauses()
+				if !replicas.lookForSignOfLife(t.Context(), test.home, chores) {
+					pings++
+				}
+				running.Wait()
+				time.Sleep(15 * time.Second)
+			}
+			if pings != test.wantPings {
+				t.Errorf("the home node %q got %d pings, want %d", test.home, pings, test.wantPings)
+			}
+		})
 	}
 }

@@ -23,9 +23,14 @@ import (
 const (
 	// maxAttempts limits the takeovers that a node arranges at once. Each holds a job's records in memory.
 	maxAttempts = 32
-	// pingsPerDelay is how often within a job's delay a silent home node is asked for a sign of life. A node sends no
-	// heartbeats for finished jobs.
+	// pingsPerDelay is how often within a job's delay a replica looks for a sign of life of a silent home node. A node
+	// sends no heartbeats for finished jobs.
 	pingsPerDelay = 4
+	// idlePingInterval is how long after an answered ping gossip suffices as a sign of life, if the home node announces no
+	// unfinished jobs. Pings do not stop altogether, because that announcement may be missing.
+	idlePingInterval = 5 * time.Minute
+	// ticksPerFullRound is how often the replicas of a lost home node are examined if none of them needs a new home.
+	ticksPerFullRound = 10
 	// choreInterval is the pause between two pings of a node, or two inquiries about one of this node's own jobs.
 	choreInterval = 3 * time.Second
 	// nomineePollInterval is how often a replica asks the node that is taking its job over for the result.
@@ -68,88 +73,92 @@ func (f *Replicas) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	var logs survey
-	chores := choreSchedule{pausedUntil: make(map[string]time.Time)}
-	startChore := func(key string, do func() (pause time.Duration)) {
-		if chores.begin(key) {
-			running.Go(func() { chores.end(key, do()) })
-		}
-	}
-	for sleep(ctx, succession.Tick) {
+	chores := newChoreSchedule(&running)
+	for tick := 0; sleep(ctx, succession.Tick); tick++ {
 		if f.Ready() != nil {
 			continue
 		}
 		logs.refresh(f)
 		chores.endPauses()
-		startChore("expiry", func() time.Duration {
+		chores.start("expiry", func() time.Duration {
 			f.Logs.Expire(f.replicaHasResults)
 			return expiryInterval
 		})
 		for _, head := range logs.own {
 			if f.Logs.Lacks(head.Job) != "" {
-				startChore(head.Job, func() time.Duration {
+				chores.start(head.Job, func() time.Duration {
 					f.learnSuccessor(head.Job)
 					return choreInterval
 				})
 			} else if f.Files.HasResults(head.Files) && f.Logs.Next(head.Job) == "" {
-				startChore(head.Job, func() time.Duration { return f.checkResults(ctx, head) })
+				chores.start(head.Job, func() time.Duration { return f.checkResults(ctx, head) })
 			}
 		}
 		var orphans []copies.Status
+		isFullRound := tick%ticksPerFullRound == 0
 		for home, replicas := range logs.byHome {
 			silence := f.Logs.Silence(home).For
-			if silence >= replicas.shortestDelay/pingsPerDelay && f.isAlive(home) {
-				startChore(home, func() time.Duration {
-					f.ask(ctx, home, query{Kind: queryPing})
-					return choreInterval
-				})
+			if silence < replicas.shortestDelay/pingsPerDelay || !isFullRound && f.areDormant(replicas.jobs) {
+				continue
 			}
-			orphans = append(orphans, f.orphansAmong(replicas, silence)...)
+			if !f.lookForSignOfLife(ctx, home, chores) {
+				orphans = append(orphans, f.orphansAmong(replicas, silence)...)
+			}
 		}
+		f.forgetWatches(orphans, isFullRound)
 		f.startAttempts(ctx, orphans, &running)
 	}
 	return nil
 }
 
-// A choreSchedule keeps a chore from running twice at once, and from running again before its pause has ended.
-type choreSchedule struct {
-	mu          sync.Mutex
-	pausedUntil map[string]time.Time // the zero time while the chore runs
-}
-
-// begin reports whether a chore is due. If it is, the caller must call end when the chore is done.
-func (s *choreSchedule) begin(key string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, isBusy := s.pausedUntil[key]
-	if !isBusy {
-		s.pausedUntil[key] = time.Time{}
+// lookForSignOfLife reports whether gossip shows that a silent home node is well. Otherwise it starts to ping that node,
+// unless it is gone.
+func (f *Replicas) lookForSignOfLife(ctx context.Context, home string, chores *choreSchedule) (isWell bool) {
+	idlePing := "idle ping of " + home
+	if chores.isPaused(idlePing) && f.IsAliveWithoutJobs(home) {
+		f.Logs.NoteSignOfLife(home)
+		return true
 	}
-	return !isBusy
+	if f.isAlive(home) {
+		chores.start(home, func() time.Duration {
+			if f.ask(ctx, home, query{Kind: queryPing}).err == nil {
+				chores.pause(idlePing, idlePingInterval)
+			}
+			return choreInterval
+		})
+	}
+	return false
 }
 
-func (s *choreSchedule) end(key string, pause time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.pausedUntil[key] = time.Now().Add(pause)
+// areDormant reports whether all of the jobs have lost their home node, and have no use for a new one.
+func (f *Replicas) areDormant(jobs []string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return !slices.ContainsFunc(jobs, func(job string) bool { return f.watches[job] == nil || !f.watches[job].isDormant() })
 }
 
-// endPauses makes the chores due whose pause has passed.
-func (s *choreSchedule) endPauses() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	maps.DeleteFunc(s.pausedUntil, func(_ string, until time.Time) bool { return !until.IsZero() && !now.Before(until) })
+// forgetWatches forgets the watches of all jobs but the orphans. Except in a full round, the orphans may lack dormant jobs,
+// whose watches therefore stay.
+func (f *Replicas) forgetWatches(orphans []copies.Status, isFullRound bool) {
+	isOrphan := make(map[string]bool, len(orphans))
+	for _, s := range orphans {
+		isOrphan[s.Head.Job] = true
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.watches, func(job string, w *watch) bool { return !isOrphan[job] && (isFullRound || !w.isDormant()) })
 }
 
-// startAttempts starts the attempts that are due for the given replicas, and forgets the watches of all others.
+// startAttempts starts the attempts that are due for the given replicas.
 func (f *Replicas) startAttempts(ctx context.Context, orphans []copies.Status, running *sync.WaitGroup) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	previous := f.watches
-	f.watches = make(map[string]*watch, len(orphans))
+	if f.watches == nil {
+		f.watches = make(map[string]*watch)
+	}
 	slices.SortFunc(orphans, func(a, b copies.Status) int { return a.Head.Submitted.Compare(b.Head.Submitted) })
 	for _, s := range orphans {
-		head, w := s.Head, previous[s.Head.Job]
+		head, w := s.Head, f.watches[s.Head.Job]
 		if w == nil {
 			w = &watch{schedule: succession.Watch{Delay: head.TakeoverAfter, Rank: slices.Index(head.Members, f.ID)}}
 		}

@@ -104,12 +104,23 @@ func (view *View) Member(id string) control.Member {
 
 // IsAlive reports whether gossip considers the member with the given ID to be working.
 func (view *View) IsAlive(id string) bool {
+	_, isAlive := view.aliveMember(id)
+	return isAlive
+}
+
+// IsAliveWithoutJobs is like IsAlive, but also requires that the member announces no unfinished jobs or runs.
+func (view *View) IsAliveWithoutJobs(id string) bool {
+	m, isAlive := view.aliveMember(id)
+	return isAlive && m.Record != nil && m.Marks&core.Working == 0
+}
+
+func (view *View) aliveMember(id string) (m gossip.Member, isAlive bool) {
 	decoded, err := peer.Decode(id)
 	if err != nil || !view.IsReady() || view.Network == nil {
-		return false
+		return m, false
 	}
 	m, ok := view.Network.Cluster.Member(decoded)
-	return ok && m.State == core.Alive
+	return m, ok && m.State == core.Alive
 }
 
 // viewMember converts a member to the control API's type.
