@@ -435,10 +435,8 @@ func (t *Table) Counts() (all []Count) {
 // Waiting returns the number of tasks without an outcome, by kind.
 func (t *Table) Waiting() map[task.Kind]int64 {
 	all := map[task.Kind]int64{task.KindFunc: t.inFlightLimiter.inFlight.Load() + t.pendingRangeCalls.Load(), task.KindProc: 0}
-	for _, j := range t.Jobs() {
-		if !j.isFinished() {
-			all[j.Kind] += int64(j.N) - int64(j.Counts().Ended())
-		}
+	for _, j := range t.UnfinishedJobs() {
+		all[j.Kind] += int64(j.N) - int64(j.Counts().Ended())
 	}
 	return all
 }

@@ -60,6 +60,9 @@ func (f *follower) Run(ctx context.Context) error {
 			if !more {
 				return nil
 			}
+			if f.dropIfForgotten(c.ID) {
+				continue
+			}
 			if c.What&(gossipcore.ChangedState|gossipcore.ChangedRecord|gossipcore.ChangedLevel) != 0 {
 				members = true
 				f.reportDeparture(c)
@@ -159,6 +162,19 @@ func isClosed(m gossip.Member) bool {
 func (f *follower) hasOpenedOrClosed(id peer.ID) bool {
 	m, ok := f.cluster.Member(id)
 	return ok && isClosed(m) != f.known[id].IsClosed
+}
+
+// dropIfForgotten reports whether gossip has merely forgotten a member whose departure has been reported. That changes
+// nothing for the scheduler, and keeps happening for hours after a busy period.
+func (f *follower) dropIfForgotten(id peer.ID) bool {
+	if _, wasPresent := f.known[id]; wasPresent {
+		return false
+	}
+	if _, isListed := f.cluster.Member(id); isListed {
+		return false
+	}
+	delete(f.departed, id)
+	return true
 }
 
 // reportDeparture notifies the scheduler once when a member has left the cluster. It does not report a failed member,

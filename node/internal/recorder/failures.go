@@ -77,7 +77,7 @@ func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 	var kept []FailedJob
 	for k, j := range all {
 		switch is, ok := live[j.Key]; {
-		case k >= maxFailedJobs || time.Since(j.Last) >= failureTTL || n.HasMoved(j.Key):
+		case k >= maxFailedJobs || n.isObsolete(*j):
 			delete(f.byKey, j.Key)
 			f.changed = true
 			continue
@@ -91,6 +91,11 @@ func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 		kept = append(kept, *j)
 	}
 	return kept
+}
+
+// isObsolete reports whether a failure is too old to be listed, or its job has moved to another node.
+func (n *Config) isObsolete(j FailedJob) bool {
+	return time.Since(j.Last) >= failureTTL || n.HasMoved(j.Key)
 }
 
 // collectLive returns the node's current jobs and runs that had a failure in the last day, and adds them to f. The

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -177,9 +178,9 @@ func (r *Recorder) restorePage(p *ledger, page shelf.Page, running *history.Shee
 	return err
 }
 
-// idleRoundsPerRefresh is how many measurements of an idle node share one search of its jobs for failures. Failures can
-// only expire while the node is idle.
-const idleRoundsPerRefresh = 15
+// idleRoundsPerCheck is how many measurements of an idle node share one check of its failed jobs. While the node is idle,
+// these can only expire or be taken over.
+const idleRoundsPerCheck = 15
 
 // Run measures the node and saves its history until ctx is done. It does so every activeInterval while the node is
 // busy, and every idleInterval otherwise.
@@ -193,7 +194,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 		if !idle {
 			idleRounds = 0
 		}
-		if idleRounds <= 1 || idleRounds%idleRoundsPerRefresh == 0 {
+		if idleRounds <= 1 || idleRounds%idleRoundsPerCheck == 0 && slices.ContainsFunc(failed, n.isObsolete) {
 			failed = r.failed.refresh(ctx, n)
 		}
 		r.meter.measure(ctx, n, failed)
