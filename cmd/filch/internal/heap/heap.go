@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -22,6 +23,11 @@ const (
 	// releaseAgainAfter is the number of idle checks after which memory is released a second time. By then the node has
 	// closed the views and connections that it had kept for the next job.
 	releaseAgainAfter = 5
+	// The runtime collects garbage every two minutes, however little there is. With a live heap of more than
+	// maxCheapHeapBytes, that is a large part of an idle node's CPU time, so the node waits for idleGarbageBytes instead.
+	// Gossip needs about ten minutes for that.
+	maxCheapHeapBytes = 4 << 20
+	idleGarbageBytes  = 12 << 20
 )
 
 // Limit makes the garbage collector keep the process within half of the memory of its machine or cgroup, as far as the
@@ -36,24 +42,54 @@ func Limit() {
 	}
 }
 
-// ReleaseWhenIdle returns unused memory to the operating system after each period of work, until done is closed.
+// ReleaseWhenIdle returns unused memory to the operating system after each period of work, and then collects garbage
+// only rarely. It returns when done is closed.
 func ReleaseWhenIdle(done <-chan struct{}) {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
-	allocated := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	var detector idleDetector
+	var collector collector
 	for {
 		select {
 		case <-done:
 			return
 		case <-ticker.C:
 		}
-		metrics.Read(allocated)
-		if detector.shouldRelease(allocated[0].Value.Uint64()) {
+		if detector.shouldRelease(readMetric("/gc/heap/allocs:bytes")) {
 			runtime.GC() // a sync.Pool keeps its buffers through one collection
 			debug.FreeOSMemory()
 		}
+		if detector.idleChecks >= releaseAgainAfter && readMetric("/gc/heap/live:bytes") > maxCheapHeapBytes {
+			collector.postpone()
+		}
 	}
+}
+
+func readMetric(name string) uint64 {
+	samples := []metrics.Sample{{Name: name}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64()
+}
+
+// A collector changes the settings of the garbage collector for one cycle.
+type collector struct{ isPostponed atomic.Bool }
+
+// postpone delays the next collection until the process has grown by idleGarbageBytes. That collection restores the usual
+// settings, so new work is not held to this limit. The runtime has no timer for collections while GOGC is off.
+func (c *collector) postpone() {
+	if c.isPostponed.Swap(true) {
+		return
+	}
+	inUse := readMetric("/memory/classes/total:bytes") - readMetric("/memory/classes/heap/released:bytes")
+	usualLimit := debug.SetMemoryLimit(-1)
+	debug.SetMemoryLimit(min(usualLimit, int64(inUse)+idleGarbageBytes))
+	usualPercent := debug.SetGCPercent(-1)
+	garbage := new([32]byte) // the runtime would combine a smaller object with others, which could keep it alive
+	runtime.AddCleanup(garbage, func(struct{}) {
+		debug.SetGCPercent(usualPercent)
+		debug.SetMemoryLimit(usualLimit)
+		c.isPostponed.Store(false)
+	}, struct{}{})
 }
 
 type idleDetector struct {

@@ -1,6 +1,8 @@
 package heap
 
 import (
+	"runtime"
+	"runtime/debug"
 	"testing"
 
 	"github.com/filchsched/filch/testbed/steady"
@@ -23,5 +25,32 @@ func TestMemoryIsReleasedTwiceAfterEachPeriodOfWork(t *testing.T) {
 		if got := detector.shouldRelease(allocated); got != (want[i] == 'R') {
 			t.Errorf("check %d of %q: shouldRelease = %v", i, work, got)
 		}
+	}
+}
+
+var sink []byte
+
+// TestNewWorkEndsAPostponement checks that a node which wakes up is not held to the memory limit of its idle time.
+func TestNewWorkEndsAPostponement(t *testing.T) {
+	const percent, limit = 150, 1 << 40
+	defer debug.SetGCPercent(debug.SetGCPercent(percent))
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(limit))
+	settings := func() [2]int64 {
+		return [2]int64{int64(readMetric("/gc/gogc:percent")), int64(readMetric("/gc/gomemlimit:bytes"))}
+	}
+	debug.FreeOSMemory()
+	var c collector
+	c.postpone()
+	c.postpone()
+	if got := settings(); got[0] != -1 || got[1] >= limit {
+		t.Fatalf("GOGC and GOMEMLIMIT are %v while the collection is postponed", got)
+	}
+	steady.Until(t, "garbage has ended the postponement", func() bool {
+		sink = make([]byte, idleGarbageBytes/2)
+		runtime.Gosched()
+		return !c.isPostponed.Load()
+	}, settings)
+	if got, want := settings(), [2]int64{percent, limit}; got != want {
+		t.Errorf("GOGC and GOMEMLIMIT are %v afterwards, want %v", got, want)
 	}
 }
