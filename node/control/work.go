@@ -63,14 +63,14 @@ func (s *Server) handleWork(w http.ResponseWriter, r *http.Request) error {
 		own.trimToSize(maxWorkBytes)
 		return writeJSON(w, own, nil)
 	}
-	members, err := s.backend.Members(r.Context())
-	if err != nil {
-		return err
-	}
 	defer liftWriteDeadline(w)()
 	s.workCache.mu.Lock()
 	defer s.workCache.mu.Unlock()
 	if time.Since(s.workCache.fetchedAt) > workCacheTTL {
+		members, err := s.backend.Members(r.Context())
+		if err != nil {
+			return err
+		}
 		// The result is cached for other viewers, so the queries must outlive this request.
 		s.workCache.work, s.workCache.fetchedAt = s.queryWork(context.WithoutCancel(r.Context()), members), time.Now()
 	}

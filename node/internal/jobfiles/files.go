@@ -79,8 +79,6 @@ type Config struct {
 	Members func() []control.Member
 	Member  func(id string) control.Member // returns the zero Member for an unknown ID
 	NameOf  func(id string) string         // returns the name of a member for messages
-	// NameAmong is like NameOf, for a caller that already has the list of members.
-	NameAmong func(members []control.Member, id string) string
 
 	Tell func(...core.Event) error // passes events to the scheduler
 	Go   func(func())              // starts a goroutine that the node waits for when it closes

@@ -87,7 +87,7 @@ func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
 		}
 		return n.Homes.KnownSuccessor(id)
 	}
-	l.Sent = sentjobs.Open(sentjobs.Config{ID: n.ID, Dir: n.Dir, Log: n.Log, Members: n.Members, NameAmong: n.NameAmong, Follow: follow, JobsAt: l.jobsAt})
+	l.Sent = sentjobs.Open(sentjobs.Config{ID: n.ID, Dir: n.Dir, Log: n.Log, Members: n.Members, Member: n.Member, NameOf: n.NameOf, Follow: follow, JobsAt: l.jobsAt})
 	return l
 }
 

@@ -39,9 +39,9 @@ type Config struct {
 	Dir string // the data directory, or "" if the node has none
 	Log *slog.Logger
 
-	Members func() []control.Member
-	// NameAmong returns a member's name, or id if the name is unknown or ambiguous.
-	NameAmong func(members []control.Member, id string) string
+	Members func() []control.Member        // is slow in an old cluster, which has hundreds of departed members
+	Member  func(id string) control.Member // returns the zero Member for an unknown ID
+	NameOf  func(id string) string         // returns a member's name, or id if the name is unknown or ambiguous
 	// Follow returns the ID under which a job continues after a takeover, or "" if the node knows of none. It asks the other
 	// members only if maySearch is set.
 	Follow func(id string, maySearch bool) string
@@ -114,7 +114,7 @@ func (l *List) Update(jobs []control.Job, submitted time.Time) {
 	if home == "" || home == l.config.ID {
 		return
 	}
-	name := l.config.NameAmong(l.config.Members(), home)
+	name := l.config.NameOf(home)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	index, changed := l.index(), false
@@ -190,12 +190,12 @@ func (l *List) Jobs(ctx context.Context) (all []control.Job) {
 	if len(l.ids()) == 0 {
 		return nil
 	}
-	answers, members := make(map[string]answer), l.config.Members()
+	answers, members := make(map[string]answer), sync.OnceValue(l.config.Members)
 	for range copies.MaxMoves {
 		// The jobs are listed before their home nodes are asked, so that a job that is added meanwhile is not taken for
 		// one that its home node has forgotten.
 		ids := l.ids()
-		l.ask(ctx, members, ids, answers)
+		l.ask(ctx, ids, answers)
 		if !l.apply(ids, answers) {
 			break
 		}
@@ -230,9 +230,9 @@ func (e *entry) localTimes() control.Job {
 
 // homeName returns the name under which the user knows the member id. A node that has just started knows no members, so
 // the recorded name is used unless another member has it now.
-func (l *List) homeName(members []control.Member, id, recorded string) string {
-	name := l.config.NameAmong(members, id)
-	if name != id || slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == recorded }) {
+func (l *List) homeName(members func() []control.Member, id, recorded string) string {
+	name := l.config.NameOf(id)
+	if name != id || slices.ContainsFunc(members(), func(m control.Member) bool { return m.Name == recorded }) {
 		return name
 	}
 	return cmp.Or(recorded, id)
@@ -251,14 +251,17 @@ func (l *List) ids() (ids []string) {
 type answer map[string]control.Job
 
 // ask stores in answers the jobs of the nodes that are present and are the home of one of ids.
-func (l *List) ask(ctx context.Context, members []control.Member, ids []string, answers map[string]answer) {
+func (l *List) ask(ctx context.Context, ids []string, answers map[string]answer) {
 	byHome := make(map[string][]string)
 	for _, id := range ids {
 		byHome[copies.HomeOf(id)] = append(byHome[copies.HomeOf(id)], id)
 	}
-	homes := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool {
-		return byHome[m.ID] == nil || m.State == control.StateFailed || m.State == control.StateLeft
-	})
+	var homes []control.Member
+	for id := range byHome {
+		if m := l.config.Member(id); m.ID == id && m.State != control.StateFailed && m.State != control.StateLeft {
+			homes = append(homes, m)
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	got := make([]answer, len(homes))

@@ -30,7 +30,8 @@ type cluster struct {
 func (c *cluster) open() *List {
 	return Open(Config{
 		ID: "own", Dir: c.dir, Log: slog.New(slog.DiscardHandler),
-		NameAmong: func(_ []control.Member, id string) string { return strings.ToUpper(id) },
+		NameOf: strings.ToUpper,
+		Member: func(id string) control.Member { return control.MemberNamed([]control.Member{{ID: "a"}, {ID: "b"}}, id) },
 		Follow: func(id string, maySearch bool) string {
 			if maySearch {
 				c.searched = append(c.searched, id)

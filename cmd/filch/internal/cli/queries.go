@@ -30,8 +30,10 @@ func JobsFromHere(ctx context.Context, c *control.Client) (jobs []control.Job, u
 		return jobs, unreported, nil
 	}
 	index := make(map[string]int)
-	for i, j := range jobs {
-		index[j.ID] = i
+	if len(all.Left) > 0 {
+		for i := range jobs {
+			index[jobs[i].ID] = i
+		}
 	}
 	var members []control.Member
 	for _, left := range all.Left {

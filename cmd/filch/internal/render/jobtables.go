@@ -70,6 +70,14 @@ func ListedJobRef(j *control.Job) string {
 	return Sanitize(j.Home) + "/" + ShortJob(j.ID)
 }
 
+// stateCell is like StateCell, but spares a long table without colours the work of adding and removing them.
+func (p Page) stateCell(state string) Cell {
+	if !p.Colour {
+		return TextCell(state)
+	}
+	return StateCell(state)
+}
+
 // JobTable draws the jobs that one node lists.
 func (p Page) JobTable(jobs []control.Job) string {
 	rows, now := make([][]Cell, 0, len(jobs)), time.Now()
@@ -80,7 +88,7 @@ func (p Page) JobTable(jobs []control.Job) string {
 			runs += ", continued as " + j.Next
 		}
 		rows = append(rows, []Cell{
-			TextCell(ListedJobRef(j)), TextCell(JobName(j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
+			TextCell(ListedJobRef(j)), TextCell(JobName(j)), p.stateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
 			AgeCell(j.Submitted, now), {Text: formatElapsed(j.Submitted, j.Ended)}, TimeLeftCell(j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
 		})
 	}
