@@ -66,7 +66,9 @@ func (f *follower) Run(ctx context.Context) error {
 			if c.What&(gossipcore.ChangedState|gossipcore.ChangedRecord|gossipcore.ChangedLevel) != 0 {
 				members = true
 				f.reportDeparture(c)
-				f.onChange()
+				if c.What&(gossipcore.ChangedState|gossipcore.ChangedRecord) != 0 {
+					f.onChange()
+				}
 				sooner(min(batchDelay+time.Duration(max(len(f.known)-maxSmallCluster, 0))*batchDelayPerMember, maxBatchDelay))
 			}
 			if c.What&gossipcore.ChangedStanding != 0 && f.hasOpenedOrClosed(c.ID) {
@@ -115,8 +117,8 @@ type Cluster interface {
 	Watch(context.Context) <-chan gossip.Change
 }
 
-// New returns a follower that passes its events to tell. It calls changed, which must not block, whenever the state,
-// record or distance of a member changes.
+// New returns a follower that passes its events to tell. It calls changed, which must not block, whenever the state or
+// the record of a member changes.
 func New(c Cluster, tell func(...core.Event) error, changed func()) *follower {
 	return &follower{cluster: c, send: tell, onChange: changed, departed: make(map[peer.ID]bool)}
 }
