@@ -19,8 +19,8 @@ const (
 	// minRedialDelay and maxRedialDelay bound the backoff between reconnects.
 	minRedialDelay = 50 * time.Millisecond
 	maxRedialDelay = 2 * time.Second
-	// A grantor that is no member, and has been silent for longAbsence, is dialled only at that interval. An old node may
-	// hold outcomes for many such grantors, and gossip reports the return of each.
+	// A grantor that is no member is dialled only every longAbsence, once it has left, has exited, or has been silent for
+	// that long. An old node may hold outcomes for many such grantors, and gossip reports the return of each.
 	longAbsence = 5 * time.Minute
 	// maxResendInterval is the longest interval between retransmissions of an unacknowledged outcome.
 	maxResendInterval = 30 * time.Second
@@ -64,7 +64,7 @@ type Uplink struct {
 	lastAckAt           time.Duration // when the peer last acknowledged anything
 	abandoned           bool          // this node gave up on the peer, but retains some started tasks
 	hasExited           bool          // a probe has not found the peer's process since the last Ack
-	awaitsMembership    bool          // redialAt is far away, because the peer is long gone
+	awaitsMembership    bool          // redialAt is far away, because the peer is gone; see isGone
 	mustListAllClaims   bool          // the next heartbeat lists all held pieces
 	// nextResendAt is the earliest time at which outcomes are resent, since the home node's disk may be slow or full.
 	nextResendAt  time.Duration
@@ -166,7 +166,7 @@ func (l *Ledger) closeLink(u *Uplink) {
 	l.Emit(proto.Close{Peer: u.peer, Epoch: u.epoch})
 	u.redialAt = l.Now + l.Jitter(u.redialBackoff)
 	u.redialBackoff = min(2*u.redialBackoff, maxRedialDelay)
-	u.awaitsMembership = u.isLongGone()
+	u.awaitsMembership = u.isGone()
 	if u.awaitsMembership {
 		u.redialAt = l.Now + longAbsence
 	}
@@ -174,9 +174,10 @@ func (l *Ledger) closeLink(u *Uplink) {
 	l.WakeAt(u.redialAt)
 }
 
-// isLongGone reports whether this node holds tasks of a grantor that has been silent for longAbsence, and is no member.
-func (u *Uplink) isLongGone() bool {
-	if u.HoldsNothing() || u.Now-u.ackedBeatSentAt < longAbsence {
+// isGone reports whether this node holds tasks of a grantor that is no member, and is not merely in a short outage.
+func (u *Uplink) isGone() bool {
+	mayBeShortOutage := !u.abandoned && !u.hasExited && u.Now-u.ackedBeatSentAt < longAbsence
+	if u.HoldsNothing() || mayBeShortOutage {
 		return false
 	}
 	_, isMember := u.Cluster.Find(u.peer)
