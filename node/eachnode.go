@@ -22,6 +22,7 @@ import (
 // newRoster connects a roster to a node that has a network.
 func (n *Node) newRoster() *roster.Roster {
 	c := roster.Config{Self: string(n.peerID()), Members: n.Members, Network: n.network.Streams, Now: time.Now, Log: n.log}
+	c.IsAlone = func() bool { return n.network.Cluster.Stats().Present <= 1 } // the count includes this node
 	c.IsExpelled = func(id string) bool {
 		decoded, err := peer.Decode(id)
 		ring := n.network.Keyring()

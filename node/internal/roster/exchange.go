@@ -53,7 +53,8 @@ func (r *Roster) exchangeWith(ctx context.Context, peers []core.PeerID) int {
 			if err := r.send(s); err != nil {
 				return err
 			}
-			return r.receive(s)
+			_, err := r.receive(s)
+			return err
 		})
 		if err == nil {
 			answers.Add(1)
@@ -63,12 +64,15 @@ func (r *Roster) exchangeWith(ctx context.Context, peers []core.PeerID) int {
 }
 
 func (r *Roster) answer(_ context.Context, _ core.PeerID, s steal.Stream) error {
-	if err := r.receive(s); err != nil {
+	hasRemoval, err := r.receive(s)
+	if err != nil {
 		return err
 	}
 	r.update()
 	r.Stir()
-	defer r.save(false) // the peer may have named a removal, and Run may delay its next save
+	if hasRemoval { // Run may delay its next save
+		defer r.save(false)
+	}
 	return r.send(s)
 }
 
@@ -80,10 +84,11 @@ func (r *Roster) send(w io.Writer) error {
 	return err
 }
 
-func (r *Roster) receive(from io.Reader) error {
+// receive merges a peer's message into the roster, and reports whether it has named a new removal.
+func (r *Roster) receive(from io.Reader) (hasRemoval bool, err error) {
 	var m message
 	if err := json.NewDecoder(io.LimitReader(from, maxMessageBytes)).Decode(&m); err != nil {
-		return err
+		return false, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,8 +107,8 @@ func (r *Roster) receive(from io.Reader) error {
 			e.Member, e.Seen, r.isDirty = description(&theirs.Member), seen, true
 		}
 		if removed := theirs.Removed.Add(skew); !theirs.Removed.IsZero() && removed.After(e.Removed) {
-			e.Removed, r.isDirty = removed, true
+			e.Removed, r.isDirty, hasRemoval = removed, true, true
 		}
 	}
-	return nil
+	return hasRemoval, nil
 }

@@ -43,10 +43,10 @@ const (
 	removalLag = time.Minute
 	// refreshInterval is how often the roster is saved and exchanged even if no member has changed.
 	refreshInterval = 6 * time.Hour
-	// settleTime is the shortest time between two updates, because a site that boots changes all the time.
-	settleTime = time.Second
-	// The file lists every member, so the pause between two saves grows with their number, up to maxSavePause.
-	savePausePerMember, maxSavePause = 200 * time.Millisecond, 15 * time.Second
+	// settleTime is the shortest time between two updates, because a site that boots changes all the time. An update
+	// visits and saves every member, so the pause grows with their number, up to maxPause.
+	settleTime               = time.Second
+	pausePerMember, maxPause = 200 * time.Millisecond, 15 * time.Second
 )
 
 // Config lists what a Roster needs from its node.
@@ -54,6 +54,7 @@ type Config struct {
 	Self       string // the node's ID
 	File       string // "" if the node has no data directory
 	Members    func() []control.Member
+	IsAlone    func() bool // reports whether no other member is present; much cheaper than Members
 	IsExpelled func(id string) bool
 	Network    steal.Network
 	Now        func() time.Time
@@ -129,7 +130,6 @@ func (r *Roster) Run(ctx context.Context) error {
 	refresh := time.NewTicker(refreshInterval)
 	defer refresh.Stop()
 	endFirstExchange := sync.OnceFunc(func() { close(r.exchanged) })
-	var savePause <-chan time.Time // nil unless the file was saved a moment ago
 	for isBehind, isDue := true, false; ctx.Err() == nil; {
 		peers := exchangePartners(r.update())
 		if isBehind && len(peers) > 0 {
@@ -137,19 +137,12 @@ func (r *Roster) Run(ctx context.Context) error {
 			endFirstExchange()
 		}
 		isBehind = isBehind || len(peers) == 0 // this node may be the one that is cut off
-		if maySave := isDue || savePause == nil; maySave && r.save(isDue) {
-			savePause = time.After(min(time.Duration(len(peers))*savePausePerMember, maxSavePause))
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(settleTime):
-		}
+		r.save(isDue)
+		r.pause(ctx, min(time.Duration(len(peers))*pausePerMember, maxPause))
 		select {
 		case <-ctx.Done():
 		case <-r.changed:
 			isDue = false
-		case <-savePause:
-			savePause, isDue = nil, false
 		case <-refresh.C:
 			isBehind, isDue = true, true
 		}
@@ -157,6 +150,21 @@ func (r *Roster) Run(ctx context.Context) error {
 	r.update()
 	r.save(true)
 	return nil
+}
+
+// pause waits for the given time, rounded up to a positive multiple of settleTime. It returns early if the node is cut off,
+// because Run must notice even a short isolation.
+func (r *Roster) pause(ctx context.Context, length time.Duration) {
+	for waited := settleTime; ; waited += settleTime {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(settleTime):
+		}
+		if waited >= length || r.config.IsAlone() {
+			return
+		}
+	}
 }
 
 // update records the members that gossip knows now, and returns them.
@@ -209,9 +217,8 @@ func (r *Roster) entries(wanted func(*entry) bool) (all []entry) {
 	return all
 }
 
-// save writes the file if the roster has changed. With always, it also does so if only times have changed. It
-// reports whether it has tried to write.
-func (r *Roster) save(always bool) bool {
+// save writes the file if the roster has changed. With always, it also does so if only times have changed.
+func (r *Roster) save(always bool) {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	r.mu.Lock()
@@ -219,7 +226,7 @@ func (r *Roster) save(always bool) bool {
 	r.isDirty = false
 	r.mu.Unlock()
 	if !isDue || r.config.File == "" {
-		return false
+		return
 	}
 	text, err := json.Marshal(r.entries(func(*entry) bool { return true }))
 	if err == nil {
@@ -228,7 +235,6 @@ func (r *Roster) save(always bool) bool {
 	if err != nil {
 		r.config.Log.Warn("cannot save the list of members, so after a restart --each may miss those that are away", "err", err)
 	}
-	return true
 }
 
 // Members returns the members that are present, and those of the roster that are away. For the latter, Gone is the time

@@ -47,8 +47,11 @@ func (n *fakeNode) names(t *testing.T) (names string) {
 
 func (n *fakeNode) tell(t *testing.T, other *fakeNode) {
 	var b bytes.Buffer
-	if n.send(&b) != nil || other.receive(&b) != nil {
-		t.Fatal("the exchange has failed")
+	if err := n.send(&b); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := other.receive(&b); err != nil {
+		t.Fatal(err)
 	}
 }
 

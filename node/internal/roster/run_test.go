@@ -38,6 +38,7 @@ func runInCluster(t *testing.T, network steal.Network) (n *fakeNode, resize func
 	var size atomic.Int64
 	n = newFakeNode(t, 2030)
 	n.config.Network = network
+	n.config.IsAlone = func() bool { return size.Load() == 0 }
 	n.config.Members = func() (members []control.Member) {
 		for k := range size.Load() {
 			members = append(members, device(fmt.Sprint("n", k), feature.EachNode.Name))
@@ -76,7 +77,7 @@ func TestALargeRosterIsSavedAfterAPause(t *testing.T) {
 		if saved := len(Open(n.config).byID); saved != 100 {
 			t.Errorf("during the pause, the file lists %d members, want 100", saved)
 		}
-		time.Sleep(maxSavePause)
+		time.Sleep(maxPause)
 		synctest.Wait()
 		if saved := len(Open(n.config).byID); saved != 101 {
 			t.Errorf("after the pause, the file lists %d members, want 101", saved)
