@@ -12,7 +12,8 @@ const (
 	startUpTime = 35 * time.Second // a new cluster gossips more than an idle one
 	settleTime  = 3 * time.Minute  // for idle processes, connections and memory to be released
 	// idleWindow is the time over which idle CPU is measured. Go forces a garbage collection every two minutes, which a
-	// shorter window would either miss or count several times too high.
+	// shorter window would either miss or count several times too high. "filch up" postpones that collection if its heap is
+	// large, so the window usually misses the collection that such a node makes about every ten minutes.
 	idleWindow = 2 * time.Minute
 )
 
@@ -59,13 +60,19 @@ func (s *soak) measureSize(m *machine) footprint {
 	return size
 }
 
-// measureIdle returns the footprints of the idle nodes and their twins, by name.
-func (s *soak) measureIdle() map[string]footprint {
+// measureSizes returns the results of measureSize for the nodes and their twins, by name.
+func (s *soak) measureSizes() map[string]footprint {
 	footprints := make(map[string]footprint)
-	machines := slices.Concat(s.machines, s.twins.machines)
-	for _, m := range machines {
+	for _, m := range slices.Concat(s.machines, s.twins.machines) {
 		footprints[m.Name] = s.measureSize(m)
 	}
+	return footprints
+}
+
+// measureIdle is like measureSizes, but also measures the times.
+func (s *soak) measureIdle() map[string]footprint {
+	footprints := s.measureSizes()
+	machines := slices.Concat(s.machines, s.twins.machines)
 	processes := readProcesses()
 	before, used := make(map[int]time.Duration), make(map[int]time.Duration)
 	for _, process := range processes {

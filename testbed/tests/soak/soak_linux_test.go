@@ -59,7 +59,7 @@ func (s *soak) run() {
 	if s.mode == modeMeasure {
 		s.twins = startCluster(s.t, s.evidence, twinPrefix, 30)
 		time.Sleep(startUpTime)
-		fresh = s.measureIdle()
+		fresh = s.measureSizes()
 	}
 	s.evidence.saveNodes("fresh", s.machines)
 	memory := s.age()
