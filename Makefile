@@ -133,8 +133,8 @@ sim: ## SEEDS (10000) clusters with random faults in virtual time; FROM is the f
 sim-figures: ## recompute testbed/sim/figures.txt, and fail if a figure has moved; MODE=record rewrites it (under a minute)
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -run TestNoFigureMoves -figures $(or $(MODE),check)
 
-scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms, each
-	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
+scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms, each; FROM is the seed
+	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)" -from $(FROM)
 
 fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
 	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)

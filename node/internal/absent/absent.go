@@ -1,7 +1,7 @@
 // Package absent spares a node the cost of dialling members that have been gone for a long time.
 //
-// Several parts of a node wait for a member for a day or longer, such as a worker with an outcome for a home node that
-// is off. Each retries within seconds, because most outages are short. A failed dial may cost two handshakes, and an old
+// Several parts of a node wait for a member for a day or longer, such as a home node whose replica is on a machine that
+// is off. Most retry within seconds, because most outages are short. A failed dial may cost two handshakes, and an old
 // node has many such members. A Throttle lets all of these retries share one dial now and then. It does not apply to
 // gossip, which finds a returning member by itself and thereby ends the throttling.
 //
