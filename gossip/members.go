@@ -55,6 +55,13 @@ func (c *Cluster) Members() []Member {
 	return c.exportMembers(c.stateMachine.Members())
 }
 
+// PresentMembers is like Members, but omits the members that have left or failed, of which an old cluster has hundreds.
+func (c *Cluster) PresentMembers() []Member {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.exportMembers(c.stateMachine.PresentMembers())
+}
+
 // MembersNamed is like Members, but returns only the members that have announced the given name.
 func (c *Cluster) MembersNamed(name string) []Member {
 	c.mu.Lock()

@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -56,6 +57,25 @@ func TestOldTagsAreRefused(t *testing.T) {
 			t.Errorf("rollback: %s: Follow says %v", test.name, err)
 		}
 		invariants(t, m)
+	}
+}
+
+func TestPresentMembersOmitThoseThatAreGone(t *testing.T) {
+	m := alone(t)
+	for i := 1; i <= 4; i++ {
+		m.Step(0, seen(i, 1, 1, 1))
+	}
+	m.Step(0, MemberGone{idOf(1), Left})
+	m.Step(0, MemberGone{idOf(2), Failed})
+	m.Step(0, MemberGone{idOf(3), Failed})
+	m.Step(0, seen(3, 2, 1, 2))
+	var got []ID
+	for _, member := range m.PresentMembers() {
+		got = append(got, member.ID)
+	}
+	slices.Sort(got)
+	if want := []ID{idOf(0), idOf(3), idOf(4)}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want this node, the member that has returned and the one that never left: %q", got, want)
 	}
 }
 

@@ -311,6 +311,16 @@ func (m *Machine) Members() []Member {
 	return all
 }
 
+// PresentMembers is like Members, but omits the members that have left or failed.
+func (m *Machine) PresentMembers() []Member {
+	present := make([]Member, 0, len(m.roster.present)+1)
+	present = append(present, m.selfAsMember())
+	for _, p := range m.roster.present {
+		present = append(present, m.snapshot(p))
+	}
+	return present
+}
+
 // MembersNamed is like Members, but returns only the members whose Record has the given name.
 func (m *Machine) MembersNamed(name string) (named []Member) {
 	if m.self.record.Name == name {

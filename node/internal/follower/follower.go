@@ -111,7 +111,7 @@ type follower struct {
 
 // Cluster is the part of a gossip.Cluster that a follower reads.
 type Cluster interface {
-	Members() []gossip.Member
+	PresentMembers() []gossip.Member
 	Member(peer.ID) (gossip.Member, bool)
 	Uses() []gossipcore.MemberUse
 	Watch(context.Context) <-chan gossip.Change
@@ -132,7 +132,7 @@ type cachedMember struct {
 // report tells the scheduler which members have surplus work and how much of the tenants' limits other nodes use. It
 // sends the member list too if members is true. It returns true if the report has to be repeated after refreshInterval.
 func (f *follower) report(members bool) bool {
-	all := f.cluster.Members()
+	all := f.cluster.PresentMembers()
 	if members {
 		f.reportMembers(all)
 	}
@@ -194,7 +194,7 @@ func (f *follower) reportDeparture(c gossip.Change) {
 	}
 }
 
-// reportMembers sends the list of members, including this node, to the scheduler.
+// reportMembers sends the list of present members, including this node, to the scheduler.
 func (f *follower) reportMembers(all []gossip.Member) {
 	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]cachedMember, len(all))
 	var own *gossipcore.Record
@@ -203,7 +203,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 	}
 	changed := false // whether a member has joined or changed its location
 	for _, m := range all {
-		if !m.State.Present() && !m.Self || Conflict(m.Record) != "" {
+		if Conflict(m.Record) != "" {
 			continue // this member cannot take tasks
 		}
 		a, ok := f.known[m.ID]
@@ -272,7 +272,7 @@ func processorSpeed(member, own *gossipcore.Record) int32 {
 func (f *follower) reportCandidates(all []gossip.Member) bool {
 	var list []core.Candidate
 	for _, m := range all {
-		if m.Self || !m.State.Present() || !m.Heard || m.News.Standing&gossipcore.Surplus == 0 {
+		if m.Self || !m.Heard || m.News.Standing&gossipcore.Surplus == 0 {
 			continue
 		}
 		list = append(list, core.Candidate{

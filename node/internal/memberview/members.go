@@ -70,7 +70,7 @@ func (view *View) awaitNames(ctx context.Context, within time.Duration) []contro
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	isNew := func(m gossip.Member) bool { return m.Record == nil && m.State == core.Alive && m.Since < within }
-	for view.IsReady() && view.Network != nil && slices.ContainsFunc(view.Network.Cluster.Members(), isNew) {
+	for view.IsReady() && view.Network != nil && slices.ContainsFunc(view.Network.Cluster.PresentMembers(), isNew) {
 		select {
 		case <-ctx.Done():
 			return view.Members()
@@ -187,10 +187,8 @@ func (view *View) LongestRTT() (longest time.Duration) {
 	if view.Network == nil {
 		return 0
 	}
-	for _, m := range view.Network.Cluster.Members() {
-		if m.State.Present() {
-			longest = max(longest, m.RTT)
-		}
+	for _, m := range view.Network.Cluster.PresentMembers() {
+		longest = max(longest, m.RTT)
 	}
 	return longest
 }

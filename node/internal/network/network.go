@@ -35,6 +35,7 @@ type Membership interface {
 	Leave(context.Context) error
 	Learn(peer.AddrInfo)
 	Members() []gossip.Member
+	PresentMembers() []gossip.Member
 	MembersNamed(string) []gossip.Member
 	Uses() []core.MemberUse
 	Member(peer.ID) (gossip.Member, bool)
