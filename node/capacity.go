@@ -22,7 +22,7 @@ import (
 )
 
 // newRecord returns the record that a node announces about itself, without its addresses.
-func newRecord(c Config, workers int, memory int64) core.Record {
+func newRecord(c Config, workers int, memory int64, cpuQuota int) core.Record {
 	return core.Record{
 		Name:    c.Name,
 		Labels:  c.Labels,
@@ -36,7 +36,7 @@ func newRecord(c Config, workers int, memory int64) core.Record {
 		Version: version(),
 		Speed:   hardware.CoreSpeed(),
 
-		CPUQuota:    hardware.CPUQuota(),
+		CPUQuota:    cpuQuota,
 		CPUFeatures: native.Features(),
 		Stealing:    core.VersionRange(stealing.Spoken),
 		Features:    announcedFeatures(&c),
@@ -52,8 +52,7 @@ func announcedFeatures(c *Config) []string {
 }
 
 // capacity returns the workers and the bytes of memory that are available to tasks, and the CPU count of the machine.
-func capacity(c Config) (workers, cpus int, memory int64) {
-	t, _ := topology.Read() // returns a usable, if incomplete, topology even after an error
+func capacity(c Config, t *topology.Topology) (workers, cpus int, memory int64) {
 	return workerCount(c, t.Workers()), t.Limits.Total - len(t.Limits.Offline), cmp.Or(c.memory, usableMemory(t.Memory, proc.MemoryLimit()))
 }
 

@@ -94,7 +94,7 @@ func init() {
 
 // openNetwork opens the node's port and prepares the gossip layer. dir is nil if there is no data directory.
 func (n *Node) openNetwork(dir *datadir.Dir) (*network.Network, error) {
-	record := newRecord(n.config, n.workers, n.memory)
+	record := newRecord(n.config, n.workers, n.memory, n.cpuQuota)
 	record.Kinds, record.Functions = n.taskKinds(), n.functionDigest()
 	if slices.Contains(n.config.Accept, KindExec) && n.config.inMemory == nil {
 		record.MountStatus = transfer.MountStatus(n.self.dir)

@@ -20,11 +20,13 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/diskspace"
 	"github.com/filchsched/filch/node/internal/filetable"
+	"github.com/filchsched/filch/node/internal/hardware"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/node/internal/memberview"
 	"github.com/filchsched/filch/node/internal/network"
 	"github.com/filchsched/filch/node/internal/problem"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/topology"
 )
 
 // A Node runs tasks, either as a member of a cluster or standalone. Create one with [New] or [Start]. All its methods
@@ -34,6 +36,7 @@ type Node struct {
 	joinInfo network.JoinInfo // parsed from Config.Join
 	workers  int
 	cpus     int // the CPU count of the whole machine
+	cpuQuota int // in thousandths of a CPU; 0 if there is none
 	coreUse  proc.CoreUse
 	memory   int64
 	log      *slog.Logger
@@ -100,7 +103,9 @@ func New(c Config) (*Node, error) {
 		joined: network.NewJoinState(), openFunctions: definedFuncs.openFunctions(),
 	}
 	n.drainCtx, n.expireDrain = context.WithCancel(context.Background())
-	n.workers, n.cpus, n.memory = capacity(c)
+	machine, _ := topology.Read() // returns a usable, if incomplete, topology even after an error
+	n.workers, n.cpus, n.memory = capacity(c, machine)
+	n.cpuQuota = hardware.CPUQuota(machine)
 	n.files.Storage.Limit = c.Cache
 	n.exporter.init()
 	n.members = memberview.View{

@@ -54,7 +54,6 @@ func readIDFile(path string) string {
 
 // CPUQuota returns the CPU time that this process may use, in thousandths of a CPU, or 0 if it is not limited. The
 // benchmark of CoreSpeed ends too soon to notice such a limit.
-func CPUQuota() int {
-	t, _ := topology.Read() // returns a usable, if incomplete, topology even after an error
+func CPUQuota(t *topology.Topology) int {
 	return int(min(math.Round(1000*t.Quota), core.MaxCPUQuota))
 }
