@@ -41,6 +41,7 @@ type definition struct {
 	hasImmutableArg      bool            // the function shares no memory with its caller's argument
 	isRecursive          bool            // the function is known to call itself
 	isOpen               bool            // see OpenToRestricted
+	hasCustomArgCodec    bool            // the program has supplied the argument's codec
 	hasCustomResultCodec bool            // the program has supplied the result's codec
 
 	pure           *salvage.Function  // nil unless results may be saved; see Pure
@@ -337,6 +338,7 @@ func newDefinition(name string, s signature, options []DefOption) (*definition, 
 	})
 	err = d.useExactEncodingIfNeeded(&o, types)
 	d.canonicalResultCodec, d.hasCustomResultCodec = call.Canonical(d.result), o.resultCodec != nil
+	d.hasCustomArgCodec = o.argCodec != nil
 	if o.isPure && d.resultFiles == nil {
 		d.pure = &salvage.Function{Name: d.wireName, Args: call.Canonical(d.args), Result: d.result}
 	}

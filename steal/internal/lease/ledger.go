@@ -22,6 +22,7 @@ type Ledger struct {
 	stoppingJobs  jobList // cancelled jobs that may not have stopped yet
 	lastJobSerial uint64
 	warrantHMAC   hash.Hash     // reused by warrantMAC, so that the key is set up only once
+	warrantBuffer []byte        // reused by warrantMAC, because arguments of an interface's methods escape to the heap
 	localHolds    *Downlink     // the tasks that were started on this node's own cores
 	graceHolds    *Downlink     // the tasks that this node may have granted to any peer before it restarted
 	inGracePeriod bool          // some jobs still wait for holders from before a restart to reconnect (adopt.go)

@@ -27,17 +27,16 @@ func (l *Ledger) warrantMAC(job proto.JobID, a proto.Attempt, w *proto.Warrant) 
 	if l.warrantHMAC == nil {
 		l.warrantHMAC = hmac.New(sha256.New, l.Config.Key[:])
 	}
-	h := l.warrantHMAC
-	h.Reset()
-	var b [5 * 8]byte
-	for k, v := range [...]uint64{job.Seq, a.Incarnation, uint64(a.N), w.Lo, w.Hi} {
-		binary.BigEndian.PutUint64(b[8*k:], v)
+	signed := l.warrantBuffer[:0]
+	for _, v := range [...]uint64{job.Seq, a.Incarnation, uint64(a.N), w.Lo, w.Hi} {
+		signed = binary.BigEndian.AppendUint64(signed, v)
 	}
-	h.Write(b[:])
-	h.Write([]byte(job.Home))
-	h.Write([]byte{0}) // separates the two variable-length names
-	h.Write([]byte(w.Holder))
-	var sum [sha256.Size]byte
-	copy(mac[:], h.Sum(sum[:0]))
+	signed = append(signed, job.Home...)
+	signed = append(signed, 0) // separates the two variable-length names
+	signed = append(signed, w.Holder...)
+	l.warrantHMAC.Reset()
+	l.warrantHMAC.Write(signed)
+	l.warrantBuffer = l.warrantHMAC.Sum(signed[:0])
+	copy(mac[:], l.warrantBuffer)
 	return mac
 }

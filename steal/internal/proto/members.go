@@ -66,7 +66,8 @@ func (n *Cluster) SetMembers(self PeerID, list []Member) {
 	byPeer := func(a, b Member) int { return strings.Compare(string(a.Peer), string(b.Peer)) }
 	n.Members = list
 	if !slices.IsSortedFunc(list, byPeer) {
-		n.Members = slices.SortedFunc(slices.Values(list), byPeer)
+		n.Members = slices.Clone(list)
+		slices.SortFunc(n.Members, byPeer)
 	}
 	n.MaxLevel = 0
 	for k := range list {

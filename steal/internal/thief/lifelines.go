@@ -37,7 +37,8 @@ func chooseLifelines(self proto.PeerID, members []proto.Member) []proto.PeerID {
 		return cmp.Or(strings.Compare(a.Place, b.Place), strings.Compare(string(a.Peer), string(b.Peer)))
 	}
 	if !slices.IsSortedFunc(members, byPlace) {
-		members = slices.SortedFunc(slices.Values(members), byPlace)
+		members = slices.Clone(members)
+		slices.SortFunc(members, byPlace)
 	}
 	position := slices.IndexFunc(members, func(m proto.Member) bool { return m.Peer == self })
 	if position < 0 || len(members) < 2 {
