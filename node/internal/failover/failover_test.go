@@ -144,3 +144,27 @@ func TestAnIdleHomeNodeIsRarelyPinged(t *testing.T) {
 		})
 	}
 }
+
+// A job that has no use for a new home is examined only in full rounds. Its watch must survive the other rounds, or the
+// replica would be read again each time.
+func TestOnlyAFullRoundForgetsADormantWatch(t *testing.T) {
+	f := &Replicas{watches: map[string]*watch{
+		"settled": {job: &jobSummary{isSettled: true}},
+		"wanted":  {job: &jobSummary{isSettled: true}, isWanted: true},
+		"running": {job: &jobSummary{}},
+		"unread":  {},
+	}}
+	for _, job := range []string{"wanted", "running", "unread", "unwatched"} {
+		if f.areDormant([]string{"settled", job}) {
+			t.Errorf("the replicas of a home node are skipped, although one of their jobs is %s", job)
+		}
+	}
+	f.forgetWatches(nil, false)
+	if len(f.watches) != 1 || !f.areDormant([]string{"settled"}) {
+		t.Errorf("after an ordinary round, the watches are %v, want only that of the settled job", f.watches)
+	}
+	f.forgetWatches(nil, true)
+	if len(f.watches) != 0 {
+		t.Errorf("after a full round without orphans, the watches are %v, want none", f.watches)
+	}
+}

@@ -263,3 +263,30 @@ func TestAHomeNodeThatIsLongGoneIsRarelyDialled(t *testing.T) {
 		t.Errorf("the outcome has not arrived a second after the home node's return: %v", w)
 	}
 }
+
+// TestAHomeNodeThatHasLeftIsRarelyDialled: a node that has left needs no time to prove that it is gone.
+func TestAHomeNodeThatHasLeftIsRarelyDialled(t *testing.T) {
+	w := NewConcert(t, map[PeerID]int{"home": 0, "worker": 1})
+	w.Members()
+	w.Pass(5 * time.Second)
+	w.Submit("home", 1, Terms{Name: "c", Kind: task.KindProc, Durable: true})
+	w.Settle()
+	w.Lost = between("home", "worker")
+	if w.Done("worker", time.Second) != 1 {
+		t.Fatalf("the worker has not run the task: %v", w)
+	}
+	w.Step("worker", Members{List: []Member{{Peer: "worker"}}})
+	w.Step("worker", Left{Peer: "home"})
+	uplink := w.Nodes["worker"].Leases.Uplink("home")
+	before := EpochOf(uplink)
+	w.Pass(4 * time.Minute)
+	if dials := EpochOf(uplink) - before; dials > 1 {
+		t.Errorf("the home node was dialled %d times in four minutes", dials)
+	}
+	w.Lost = nil
+	w.Members()
+	w.Pass(time.Second)
+	if len(CommitsOf(w, "home", 0)) != 1 {
+		t.Errorf("the outcome has not arrived a second after the home node's return: %v", w)
+	}
+}
