@@ -218,8 +218,8 @@ func firstIPv4(i net.Interface) net.IP {
 }
 
 // setMulticastInterface configures c to send multicast packets through interface i, and to loop them back to this
-// machine.
+// machine. Their time to live is zero, so they reach no other machine.
 func setMulticastInterface(c *net.UDPConn, i net.Interface) error {
 	p := ipv4.NewPacketConn(c)
-	return errors.Join(p.SetMulticastInterface(&i), p.SetMulticastLoopback(true))
+	return errors.Join(p.SetMulticastInterface(&i), p.SetMulticastLoopback(true), p.SetMulticastTTL(0))
 }
