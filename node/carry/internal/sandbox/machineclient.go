@@ -379,7 +379,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 		}
 		return o.open(ctx, &f)
 	}
-	o.cacheMatchingLocalFile(&f)
+	o.cacheMatchingLocalFile(ctx, &f)
 	_, wasCached := o.client.knownHashes(&f)
 	g := o.client.newDownload(&f)
 	g.start()
@@ -504,7 +504,7 @@ func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name strin
 
 // fetch fetches the contents of f into the store if they fit into one piece, and otherwise into the local file name.
 func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
-	o.cacheMatchingLocalFile(f)
+	o.cacheMatchingLocalFile(ctx, f)
 	asked := *f
 	asked.MTime -= o.client.clockOffset // homeClient.fetch adds the offset back
 	if o.client.cache.store != nil && f.Size > 0 && f.Size <= store.PieceSize {
@@ -544,8 +544,8 @@ func hasMatchingLocalFile(f *view.Entry) bool {
 }
 
 // cacheMatchingLocalFile puts this machine's own copy of f into the store, if it has one. The home then only has to confirm
-// the hashes.
-func (o *machineClient) cacheMatchingLocalFile(f *view.Entry) {
+// the hashes. It stops when ctx is done.
+func (o *machineClient) cacheMatchingLocalFile(ctx context.Context, f *view.Entry) {
 	if o.client.cache.store == nil || !hasMatchingLocalFile(f) {
 		return
 	}
@@ -557,6 +557,12 @@ func (o *machineClient) cacheMatchingLocalFile(f *view.Entry) {
 		return
 	}
 	defer file.Close()
-	// After an error, the file is fetched from the home.
-	_ = wire.CopyPieces(io.Discard, file, 0, f.Size, func(piece []byte) { o.client.cache.storePiece(piece) })
+	buf := make([]byte, min(f.Size, store.PieceSize))
+	for at := int64(0); at < f.Size && ctx.Err() == nil; at += store.PieceSize {
+		piece := buf[:min(f.Size-at, store.PieceSize)]
+		if _, err := file.ReadAt(piece, at); err != nil {
+			return // the rest is fetched from the home
+		}
+		o.client.cache.storePiece(piece)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -21,6 +22,7 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/folder"
 	"github.com/filchsched/filch/node/carry/internal/wire"
 	"github.com/filchsched/filch/node/machine"
+	"github.com/filchsched/filch/node/store"
 )
 
 // shown returns a folder of which peers see the whole machine, and what a peer has of it. in counts the bytes that come there.
@@ -255,5 +257,32 @@ func TestEachProcessOfTheHomeIsAskedForAName(t *testing.T) {
 				t.Error(err)
 			}
 		}
+	}
+}
+
+// A peer that sees the same file as the home, as on a shared disk, copies it from there. A large file takes minutes, so
+// the copying must end with the command that has opened it.
+func TestAMatchingLocalFileIsNotCopiedForAStoppedCommand(t *testing.T) {
+	_, o, dir, _ := shown(t, nil)
+	first, second := bytes.Repeat([]byte("a"), store.PieceSize), []byte("b")
+	name := filepath.Join(dir, "input")
+	if err := errors.Join(os.WriteFile(name, slices.Concat(first, second), 0o644), os.Chmod(name, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	entry := view.Entry{Path: name, Size: info.Size(), MTime: info.ModTime().UnixNano()}
+	pieces := store.File{Size: entry.Size, Pieces: []store.Hash{store.HashOf(first), store.HashOf(second)}}
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	o.cacheMatchingLocalFile(stopped, &entry)
+	if missing := o.client.cache.store.Missing(pieces); len(missing) != 2 {
+		t.Errorf("%d of 2 pieces were copied for a stopped command", 2-len(missing))
+	}
+	o.cacheMatchingLocalFile(t.Context(), &entry)
+	if missing := o.client.cache.store.Missing(pieces); len(missing) != 0 {
+		t.Errorf("%d of 2 pieces were not copied for a running command", len(missing))
 	}
 }
