@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -214,5 +215,32 @@ func TestLeaveNamesTheJobsThatWait(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "has left") || strings.Contains(errs, "1.1") ||
 		!strings.Contains(errs, "job 1.2 (sums) will resume when the node starts again: 2 of 2 tasks had not finished\n") || strings.Contains(errs, "lost") {
 		t.Errorf("exit %d: %s%s", code, out, errs)
+	}
+}
+
+// TestADetachedNodeReopensItsLog: logrotate renames a log and sends SIGHUP, which must not end the node.
+func TestADetachedNodeReopensItsLog(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "d")
+	if _, errs, code := finish(t, withoutNodeEnv(filch(t, "up", "--detach", "--solo", "--data-dir", dir))); code != 0 {
+		t.Fatalf("exit %d: %s", code, errs)
+	}
+	defer finish(t, withoutNodeEnv(filch(t, "leave", "--data-dir", dir)))
+	client := control.NewClient(filepath.Join(dir, "control.sock"))
+	before, err := client.Node(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := filepath.Join(dir, "log")
+	if err := errors.Join(os.Rename(log, log+".1"), syscall.Kill(before.PID, syscall.SIGHUP)); err != nil {
+		t.Fatal(err)
+	}
+	steady.Until(t, "the node writes to a new log, or has ended", func() bool {
+		text, _ := os.ReadFile(log)
+		_, err = client.Node(t.Context())
+		return strings.Contains(string(text), "reopened the log") || err != nil
+	})
+	if err != nil {
+		t.Errorf("the node does not answer after SIGHUP: %v", err)
 	}
 }

@@ -118,6 +118,8 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	log.SetOutput(slog.NewLogLogger(config.Logger.Handler(), slog.LevelDebug).Writer())
 	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
+	stopReopening := background.ReopenLogOnHangup(config.DataDir, config.Logger)
+	defer stopReopening()
 	config.ShareCores = true // tasks may use all cores, because Tune adds a processor for the network
 	config.OnBusy = processors.Tune(cmp.Or(config.Workers, cli.UsableCPUs()))
 	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplyDir) {

@@ -2,6 +2,7 @@ package background
 
 import (
 	"io/fs"
+	"log/slog"
 	"os/exec"
 )
 
@@ -10,3 +11,6 @@ func detach(*exec.Cmd) {}
 
 // isPrivate returns true, because Windows protects the data directory with an access list.
 func isPrivate(fs.FileInfo) bool { return true }
+
+// ReopenLogOnHangup does nothing, because Windows has no such signal.
+func ReopenLogOnHangup(string, *slog.Logger) (stop func()) { return func() {} }
