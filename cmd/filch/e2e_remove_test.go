@@ -49,3 +49,36 @@ func TestALostMachineIsForgotten(t *testing.T) {
 		t.Errorf("left: %q", left)
 	}
 }
+
+// TestARemovedNodeIsNoLongerReportedAsFailed: gossip lists a failed node for hours, but the user has dealt with this one.
+func TestARemovedNodeIsNoLongerReportedAsFailed(t *testing.T) {
+	t.Parallel()
+	home := t.TempDir()
+	first := startUp(t, filepath.Join(home, "a"), "", "--listen", "127.0.0.1:0", "--name", "first")
+	broken := startUp(t, filepath.Join(home, "b"), first.join, "--join-file", "-", "--listen", "127.0.0.1:0", "--name", "broken", "--accept", "exec")
+	var id string
+	first.until(t, "the second node has announced itself", func(members map[string]control.Member) bool {
+		for _, m := range members {
+			if m.Name == "broken" {
+				id = m.ID
+			}
+		}
+		return id != ""
+	})
+	broken.Process.Kill()
+	broken.waited()
+	first.until(t, "the second node has failed", func(members map[string]control.Member) bool { return members[id].State == control.StateFailed })
+	ask := func(args ...string) string {
+		out, errs, _ := finish(t, withoutNodeEnv(filch(t, append(args, "--data-dir", first.dir)...), "HOME="+home, "XDG_CONFIG_HOME="))
+		return out + errs
+	}
+	if out := ask("nodes"); !strings.Contains(out, "broken") {
+		t.Errorf("before the removal, the table does not have the failed node:\n%s", out)
+	}
+	if out := ask("remove", id); !strings.Contains(out, "jobs no longer wait") {
+		t.Fatal(out)
+	}
+	if out := ask("nodes"); strings.Contains(out, "broken") {
+		t.Errorf("after the removal, the table still has the node:\n%s", out)
+	}
+}

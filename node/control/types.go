@@ -76,6 +76,8 @@ type Member struct {
 	Gauges *Gauges `json:"gauges,omitempty"`
 	// Gone is the time when the member failed or left, or nil while it is present.
 	Gone *time.Time `json:"gone,omitempty"`
+	// Removed reports that the member is gone, and that a user has removed it with "filch remove".
+	Removed bool `json:"removed,omitempty"`
 	// Via is ViaSSH if the queried node reaches the member through a tunnel, and otherwise empty.
 	Via string `json:"via,omitempty"`
 }

@@ -118,3 +118,12 @@ func TestMain(m *testing.M) {
 	proc.Supervise()
 	os.Exit(steady.Tests(m).Run())
 }
+
+func TestARemovedNodeCausesNoWarning(t *testing.T) {
+	for isRemoved, want := range map[bool]Status{false: Warning, true: OK} {
+		got := judgePeers([]control.Member{{Self: true}, {Name: "pc2", State: control.StateFailed, Removed: isRemoved}})
+		if len(got) != 1 || got[0].Status != want {
+			t.Errorf("with Removed set to %v, the findings are %v, want one with the status %v", isRemoved, got, want)
+		}
+	}
+}

@@ -98,7 +98,7 @@ func judgePeers(members []control.Member) []Finding {
 	there := 0
 	for _, m := range members {
 		switch {
-		case m.Self:
+		case m.Self || m.Removed:
 		case m.State == control.StateAlive:
 			there++
 		case m.State == control.StateSuspect || m.State == control.StateFailed:

@@ -76,6 +76,9 @@ func (a *Backend) Members(ctx context.Context) ([]control.Member, error) {
 	members := a.members.Named(ctx)
 	if len(members) > 0 { // the node is ready
 		a.parts.Recorder.AddGauges(members)
+		if a.parts.Roster != nil {
+			a.parts.Roster.MarkRemoved(members)
+		}
 	}
 	return members, a.CheckReady()
 }

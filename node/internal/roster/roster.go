@@ -285,6 +285,14 @@ func (r *Roster) Remove(ctx context.Context, node string) (found bool) {
 	return found
 }
 
+// MarkRemoved sets the field Removed of the members that are gone and have been removed. Gossip lists them for hours.
+func (r *Roster) MarkRemoved(members []control.Member) {
+	for k := range members {
+		e := r.find(members[k].ID)
+		members[k].Removed = members[k].Gone != nil && e.isRemoved()
+	}
+}
+
 // find returns a copy of a member's entry, or the zero entry.
 func (r *Roster) find(id string) entry {
 	r.mu.Lock()
