@@ -290,3 +290,23 @@ func TestAHomeNodeThatHasLeftIsRarelyDialled(t *testing.T) {
 		t.Errorf("the outcome has not arrived a second after the home node's return: %v", w)
 	}
 }
+
+// TestARestoredHomeNodeIssuesNoJobIDTwice: a backup of a data directory makes a second process start with the same
+// incarnation. Gossip then announces a higher one, which differs each time that the backup is restored.
+func TestARestoredHomeNodeIssuesNoJobIDTwice(t *testing.T) {
+	issued := make(map[JobID]bool)
+	for raise := range uint64(3) {
+		w := NewConcert(t, map[PeerID]int{"home": 0})
+		members := Members{List: []Member{{Peer: "home", Incarnation: 1 + raise}}}
+		for range 2 {
+			w.Step("home", members)
+			w.Submit("home", 1, Terms{Name: "c", Kind: task.KindProc})
+		}
+		for _, j := range w.Nodes["home"].Jobs() {
+			issued[j.ID] = true
+		}
+	}
+	if len(issued) != 6 {
+		t.Errorf("six jobs have got the IDs %v", issued)
+	}
+}
