@@ -120,6 +120,8 @@ func (j jobMatcher) checkAll(members []control.Member) (v Verdict) {
 			continue // no longer a member
 		}
 		switch why, of := j.checkMember(m); {
+		case (why == Down || why == Gone) && len(j.terms.Where.On) > 0 && hasPresentNamesake(m, members):
+			v.addReason(why, detailReplaced, m)
 		case why != 0:
 			v.addReason(why, of, m)
 		case of == detailUnknown:
@@ -133,6 +135,14 @@ func (j jobMatcher) checkAll(members []control.Member) (v Verdict) {
 	})
 	return v
 }
+
+// hasPresentNamesake reports whether a member that is gone has the name of one that is present, as after a reinstallation.
+func hasPresentNamesake(gone *control.Member, members []control.Member) bool {
+	return slices.ContainsFunc(members, func(m control.Member) bool { return m.State == control.StateAlive && m.Name == gone.Name && m.Name != "" })
+}
+
+// detailReplaced is Count.Of for a member that the job names, and that a new node with the same name has replaced.
+const detailReplaced = "replaced"
 
 // detailUnknown is the detail that checkMember returns, with reason 0, for a member that has not announced enough to
 // decide.

@@ -133,6 +133,25 @@ func TestNodesThatMayComeBackAreNamed(t *testing.T) {
 	}
 }
 
+// A job names its nodes by their IDs, so restarting a reinstalled machine's new node would not help it.
+func TestAJobForAReplacedNodeSaysSo(t *testing.T) {
+	terms := &core.Terms{Kind: task.KindProc, Where: core.Where{On: []core.PeerID{"id-b"}}}
+	namedB := func(m *control.Member) { m.Name = "b" }
+	for _, test := range []struct {
+		members []control.Member
+		want    string
+	}{
+		{[]control.Member{member("b", failed), member("c", namedB)}, "b has been replaced by a new node of the same name"},
+		{[]control.Member{member("b", left), member("c", namedB)}, "submit it again"},
+		{[]control.Member{member("b", failed), member("c", namedB, failed)}, "b does not answer"},
+		{[]control.Member{member("b", failed), member("c")}, "restart that node"},
+	} {
+		if err := fit.Check(terms, test.members).Err(); err == nil || !strings.Contains(err.Error(), test.want) {
+			t.Errorf("got %v, want an error with %q", err, test.want)
+		}
+	}
+}
+
 // TestAGangThatNeverFitsIsRefused whatever there is too little of: cores, memory, devices, or licences of the cluster.
 func TestAGangThatNeverFitsIsRefused(t *testing.T) {
 	has := func(list ...string) func(*control.Member) { return func(m *control.Member) { m.Has = list } }

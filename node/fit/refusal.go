@@ -102,6 +102,9 @@ func (r *Refusal) Hint() string {
 	case Resource:
 		return "request less, or declare the resource on a node with filch up --has " + c.Of
 	case Down, Gone:
+		if c.Of == detailReplaced {
+			return "the job waits for the old node, so submit it again to use the new one"
+		}
 		return "restart that node, or choose other nodes (see filch nodes)"
 	}
 	return "choose other nodes (see filch nodes)"
@@ -179,9 +182,13 @@ func (c Count) String() string {
 		return is("has", "have") + " fewer cores than " + c.Of
 	case Resource:
 		return is("does not have", "do not have") + " " + c.Of
-	case Down:
-		return is("does not answer", "do not answer")
-	case Gone:
+	case Down, Gone:
+		switch {
+		case c.Of == detailReplaced:
+			return is("has been replaced by a new node", "have been replaced by new nodes") + " of the same name"
+		case c.Reason == Down:
+			return is("does not answer", "do not answer")
+		}
 		return is("has left", "have left")
 	case Avoid:
 		if c.Of != "" {
