@@ -2,6 +2,7 @@ package copies
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -215,7 +216,7 @@ func (l *Log) await(ctx context.Context, ready func() bool) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("cannot write to a majority of the job's replicas: %s", l.Missing())
+			return fmt.Errorf("cannot write to a majority of the job's replicas: %s", cmp.Or(l.Missing(), "they have not answered in time"))
 		}
 	}
 }

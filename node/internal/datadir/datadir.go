@@ -92,7 +92,7 @@ func (d *Dir) acquireLock() (err error) {
 	}
 	switch {
 	case errors.Is(inUse, filelock.ErrLocked):
-		return fmt.Errorf(`%w%s: stop that node with "filch leave", or choose another directory with --data-dir`,
+		return fmt.Errorf(`%w%s: stop that node with "filch leave" or kill, or choose another directory with --data-dir`,
 			ErrInUse, filelock.LockedBy(d.lockFile))
 	case err != nil:
 		return err
