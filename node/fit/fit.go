@@ -138,7 +138,9 @@ func (j jobMatcher) checkAll(members []control.Member) (v Verdict) {
 
 // hasPresentNamesake reports whether a member that is gone has the name of one that is present, as after a reinstallation.
 func hasPresentNamesake(gone *control.Member, members []control.Member) bool {
-	return slices.ContainsFunc(members, func(m control.Member) bool { return m.State == control.StateAlive && m.Name == gone.Name && m.Name != "" })
+	return slices.ContainsFunc(members, func(m control.Member) bool {
+		return m.State == control.StateAlive && m.Name == gone.Name && m.Name != ""
+	})
 }
 
 // detailReplaced is Count.Of for a member that the job names, and that a new node with the same name has replaced.
