@@ -2,6 +2,7 @@ package home
 
 import (
 	"errors"
+	"fmt"
 	"iter"
 	"maps"
 	"slices"
@@ -121,6 +122,11 @@ func (s *jobStore) saveJob(j *Job) error {
 	if j.Kind == task.KindProc {
 		if err := s.table.Outputs.Check(); err != nil {
 			return journalWriteError(err)
+		}
+	}
+	if log, ok := s.log.(interface{ CheckFiles() error }); ok {
+		if err := log.CheckFiles(); err != nil {
+			return journalWriteError(fmt.Errorf("%w: put them back, or restart the node, which then loses its jobs", err))
 		}
 	}
 	there := &storedJob{job: j}

@@ -24,6 +24,8 @@ var (
 	// ErrUncertain is wrapped by the error for a failed write that could not be undone. The next successful append
 	// invalidates the record, but if the machine crashes before then, Open may replay it.
 	ErrUncertain = errors.New("writing a journal record failed and could not be undone, so the record may still take effect after a restart")
+	// ErrDeleted reports that the journal's files have disappeared while it was open.
+	ErrDeleted = errors.New("the files of the journal were deleted or moved while the node was running")
 )
 
 // A Log is an open journal. Its methods may be called concurrently.
@@ -45,6 +47,7 @@ type Log struct {
 	spareFiles []string // unused files with preallocated space, for a full disk; see reserve.go
 
 	reserveIntact atomic.Bool // all space for a full disk is reserved, so Reserve(0) has nothing to do
+	hasWritten    atomic.Bool // this process has written a record, so the directory must have a log or a snapshot
 }
 
 // A commitGroup is a batch of records that share one fsync, together with the callers of Append that wait for it. The
@@ -217,8 +220,36 @@ func (l *Log) write(b *batch) error {
 	}
 	l.size += int64(len(text))
 	l.nextRecord += b.numRecords
+	l.hasWritten.Store(true)
 	l.files.writeSyncedCount(encodeSyncedCount(l.nextRecord))
 	return nil
+}
+
+// CheckFiles returns ErrDeleted if another program has deleted the journal's files. Append would keep succeeding, because
+// the log file stays open, but the next Open would find none of the records.
+func (l *Log) CheckFiles() error {
+	if !l.hasWritten.Load() || !l.lacksFiles() {
+		return nil
+	}
+	// A listing can miss all files while Snapshot replaces them.
+	if !l.snapshotMu.TryLock() {
+		return nil
+	}
+	defer l.snapshotMu.Unlock()
+	if l.lacksFiles() {
+		return ErrDeleted
+	}
+	return nil
+}
+
+// lacksFiles reports whether the directory is known to have neither a log nor a snapshot.
+func (l *Log) lacksFiles() bool {
+	all, err := l.files.list()
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	snapshot, logs, _ := classifyFiles(all)
+	return snapshot == nil && len(logs) == 0
 }
 
 // closeFile closes the log file, so that the next write starts a new one.
