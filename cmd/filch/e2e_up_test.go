@@ -4,9 +4,11 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -242,5 +244,52 @@ func TestADetachedNodeReopensItsLog(t *testing.T) {
 	})
 	if err != nil {
 		t.Errorf("the node does not answer after SIGHUP: %v", err)
+	}
+}
+
+// TestANodeRefusesJobsAfterItsJournalWasDeleted: the node could still write to the open file, but would lose the jobs.
+func TestANodeRefusesJobsAfterItsJournalWasDeleted(t *testing.T) {
+	t.Parallel()
+	p := startUp(t, filepath.Join(t.TempDir(), "d"), "", "--solo")
+	submit := func() (errs string, code int) {
+		_, errs, code = finish(t, withoutNodeEnv(filch(t, "submit", "--data-dir", p.dir, "--at", "+2h", "true")))
+		return errs, code
+	}
+	if errs, code := submit(); code != 0 {
+		t.Fatalf("exit %d: %s", code, errs)
+	}
+	journal := filepath.Join(p.dir, "journal")
+	if err := os.Rename(journal, journal+".moved"); err != nil {
+		t.Fatal(err)
+	}
+	if errs, code := submit(); code == 0 || !strings.Contains(errs, "the files of the journal were deleted or moved") {
+		t.Errorf("without the journal: exit %d: %s", code, errs)
+	}
+	if err := os.Rename(journal+".moved", journal); err != nil {
+		t.Fatal(err)
+	}
+	if errs, code := submit(); code != 0 {
+		t.Errorf("after the journal was put back: exit %d: %s", code, errs)
+	}
+}
+
+// TestADeletedSocketIsNamed: "filch up" would refuse to start a node, so no message may say that none is running.
+func TestADeletedSocketIsNamed(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux lists its sockets")
+	}
+	t.Parallel()
+	p := startUp(t, filepath.Join(t.TempDir(), "d"), "", "--solo")
+	if err := os.Remove(p.socket); err != nil {
+		t.Fatal(err)
+	}
+	_, errs, _ := finish(t, withoutNodeEnv(filch(t, "leave", "--data-dir", p.dir)))
+	if want := fmt.Sprintf("a node (process %d) is running, but its socket", p.Process.Pid); !strings.Contains(errs, want) {
+		t.Errorf("got %q, want %q", errs, want)
+	}
+	p.Process.Kill()
+	p.waited()
+	if _, errs, _ := finish(t, withoutNodeEnv(filch(t, "leave", "--data-dir", p.dir))); !strings.Contains(errs, "no node is running") {
+		t.Errorf("after the node has ended: %s", errs)
 	}
 }

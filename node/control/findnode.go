@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/internal/filelock"
 	"github.com/filchsched/filch/internal/plural"
 	"github.com/filchsched/filch/internal/statedir"
 )
@@ -77,11 +78,16 @@ type NotRunningError struct {
 	// Others lists the nodes on this machine that belong to other users or have their socket elsewhere. Nodes that this
 	// user can use come first.
 	Others []Another
+	// Deleted is set if a node still listens on one of the sockets, whose file was deleted. It explains the remedy.
+	Deleted error
 }
 
 // Error describes the problem and the remedy.
 func (e *NotRunningError) Error() string {
 	const todo = `start one with "filch up", or give its socket with --socket or FILCH_SOCKET`
+	if e.Deleted != nil {
+		return e.Deleted.Error()
+	}
 	if len(e.Others) > 0 {
 		more := ""
 		if n := len(e.Others) - 1; n > 0 {
@@ -120,6 +126,8 @@ func Find(ctx context.Context, socket string, getenv func(string) string) (*Clie
 		}
 		if _, missing := os.Lstat(path); missing == nil && absent.Err == nil {
 			absent.Err = err
+		} else if errors.Is(missing, fs.ErrNotExist) && absent.Deleted == nil {
+			absent.Deleted = checkDeletedSocket(path)
 		}
 	}
 	if len(places) > 1 { // the user did not choose a socket
@@ -140,6 +148,21 @@ type Another struct {
 
 // unixSocketsFile is where Linux lists the Unix sockets of all users.
 const unixSocketsFile = "/proc/net/unix"
+
+// checkDeletedSocket returns an error if a node listens on a socket whose file is missing. It does not try the socket's
+// lock, because that could keep a node from starting.
+func checkDeletedSocket(path string) error {
+	lock, err := os.Open(path + ".lock")
+	if err != nil {
+		return nil
+	}
+	defer lock.Close()
+	list, _ := os.ReadFile(unixSocketsFile) // only Linux has this list
+	if !slices.Contains(parseListeningSockets(string(list)), path) {
+		return nil
+	}
+	return fmt.Errorf(`a node%s is running, but its socket %s was deleted: stop it with kill, and start it again with "filch up"`, filelock.LockedBy(lock), path)
+}
 
 // findLocalNodes returns the nodes that are listening on this machine. ok is false if the system does not list sockets.
 func findLocalNodes() (all []Another, ok bool) {

@@ -38,8 +38,11 @@ func hasOtherNode(absent error) bool {
 
 // judgeMissingNode reports that the user has no running node, and names any other nodes on this machine.
 func judgeMissingNode(why error) []Finding {
-	var absent *control.NotRunningError
-	if !errors.As(why, &absent) || len(absent.Others) == 0 {
+	absent, isAbsent := errors.AsType[*control.NotRunningError](why)
+	if isAbsent && absent.Deleted != nil {
+		return []Finding{{"node", Wrong, absent.Deleted.Error(), ""}}
+	}
+	if !isAbsent || len(absent.Others) == 0 {
 		return []Finding{{"node", Skipped, "no node is running on this machine", `start one with "filch up"; the other checks show whether it would work`}}
 	}
 	const most = 5
