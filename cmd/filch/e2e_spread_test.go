@@ -418,7 +418,7 @@ func TestARunWithoutRoomForWhatPeersSendFails(t *testing.T) {
 	run := nodes[0].filchRun(t, t.TempDir(), "-k", "--on", "n1", "head -c 20000000 /dev/zero; : {}", ":::", "1", "2")
 	run.Env = append(run.Env, "TMPDIR=/proc/nonexistent/for/outputs")
 	_, errs, code := finish(t, run)
-	if code != 255 || !strings.Contains(errs, "(free up space, or set TMPDIR") || !strings.Contains(errs, "/proc/nonexistent/for/outputs") {
+	if code != 255 || !strings.Contains(errs, "(create the missing directory") || !strings.Contains(errs, "/proc/nonexistent/for/outputs") {
 		t.Errorf("exit %d\n%s", code, errs)
 	}
 	if strings.Contains(errs, "12D3") {

@@ -1,8 +1,10 @@
 package proc
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"sync"
 )
@@ -118,8 +120,12 @@ func (s *Spool) Err() error {
 	if s.err == nil {
 		return nil
 	}
+	remedy := "free up space, or set TMPDIR to a larger disk"
+	if errors.Is(s.err, fs.ErrNotExist) {
+		remedy = "create the missing directory, or start filch and its node with another TMPDIR"
+	}
 	return &Failure{
-		Op:  fmt.Sprintf("cannot store a command's output, so its last %d bytes are lost (free up space, or set TMPDIR to a larger disk)", s.lost),
+		Op:  fmt.Sprintf("cannot store a command's output, so its last %d bytes are lost (%s)", s.lost, remedy),
 		Err: s.err,
 	}
 }
