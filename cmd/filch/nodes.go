@@ -74,7 +74,7 @@ line for each change instead. With --watch --output json, it prints one control 
 			}
 			order.Sort(members)
 			return output.Write(cmd.OutOrStdout(), members, func() string {
-				members := slices.DeleteFunc(members, func(m control.Member) bool { return m.Removed })
+				members := slices.DeleteFunc(members, func(m control.Member) bool { return m.Removed && m.State == control.StateFailed })
 				text := render.StdoutTerminal(wide).NodeTable(members)
 				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
 					text += "use \"filch nodes --wide\" for more columns, including addresses and IDs\n"
