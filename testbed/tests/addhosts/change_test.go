@@ -129,6 +129,6 @@ func TestRemoveWaitsUntilTheNodeHasGone(t *testing.T) {
 		laptop.expect("filch nodes", "2 alive")
 		pc1.expect("rm /var/lib/filch/control.sock") // the node cannot be asked to leave, so it is killed
 		laptop.expect("filch remove --force pc1", "pc1  removed")
-		laptop.expect("filch nodes", "1 alive, 1 failed")
+		laptop.expect("filch nodes", "1 alive;")
 	})
 }
