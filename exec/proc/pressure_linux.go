@@ -37,7 +37,14 @@ func (p *Pressure) Short(now time.Duration) bool {
 	had := p.readStallTotal()
 	stalls := p.sampledAt > 0 && float64(had-p.stallTotalAtSample) > maxStallFraction*float64(now-p.sampledAt)
 	p.sampledAt, p.stallTotalAtSample = now, had
-	return stalls || p.machineNearLimit() || p.cgroupNearLimit()
+	return stalls && !p.isMostlyAvailable() || p.machineNearLimit() || p.cgroupNearLimit()
+}
+
+// isMostlyAvailable reports whether more than half of the memory of the machine or its cgroup is available. Stalls then
+// mean that the host reclaims the page cache in advance, as some virtual machines do, and stopping tasks would not help.
+func (p *Pressure) isMostlyAvailable() bool {
+	all, available := readMachineMemory(p.root)
+	return available > all/2
 }
 
 // readStallTotal returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does

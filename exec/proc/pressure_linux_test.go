@@ -72,6 +72,8 @@ func TestMemoryIsShort(t *testing.T) {
 		{enough, "some avg10=99.00 avg60=0.00 avg300=0.00 total=9000000\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=5000000\n", true},
 		{enough, "some avg10=99.00 avg60=0.00 avg300=0.00 total=9900000\nfull avg10=50.00 avg60=0.00 avg300=0.00 total=5050000\n", false},
 		{enough, "some avg10=99.00 avg60=0.00 avg300=0.00 total=9950000\nfull avg10=50.00 avg60=0.00 avg300=0.00 total=5200000\n", true},
+		{"MemTotal: 16000000 kB\nMemAvailable: 15000000 kB\n", "full avg10=50.00 avg60=0.00 avg300=0.00 total=5500000\n", false}, // proactive reclaim
+		{"MemTotal: 16000000 kB\nMemAvailable: 7000000 kB\n", "full avg10=50.00 avg60=0.00 avg300=0.00 total=5800000\n", true},
 		{"MemTotal: 16000000 kB\nMemAvailable: 400000 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n", "", true},
 		{"MemTotal: 16000000 kB\nMemAvailable: 400000 kB\nSwapTotal: 1000000 kB\nSwapFree: 900000 kB\n", "", false},
 	} {
