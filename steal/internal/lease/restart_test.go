@@ -236,9 +236,10 @@ func TestARestartedHomeCompletesACancel(t *testing.T) {
 	}
 }
 
-// TestAHomeNodeThatIsLongGoneIsRarelyDialled: an old node keeps outcomes for many home nodes that never return. One that
-// does return gets its outcome at once.
-func TestAHomeNodeThatIsLongGoneIsRarelyDialled(t *testing.T) {
+// withUndeliveredOutcome returns a cluster whose worker holds the outcome of a task for a home node that it can neither
+// reach nor see among the members.
+func withUndeliveredOutcome(t *testing.T) *Concert {
+	t.Helper()
 	w := NewConcert(t, map[PeerID]int{"home": 0, "worker": 1})
 	w.Members()
 	w.Pass(5 * time.Second)
@@ -249,13 +250,12 @@ func TestAHomeNodeThatIsLongGoneIsRarelyDialled(t *testing.T) {
 		t.Fatalf("the worker has not run the task: %v", w)
 	}
 	w.Step("worker", Members{List: []Member{{Peer: "worker"}}})
-	w.Pass(6 * time.Minute)
-	uplink := w.Nodes["worker"].Leases.Uplink("home")
-	before := EpochOf(uplink)
-	w.Pass(time.Hour + 2*time.Minute)
-	if dials := EpochOf(uplink) - before; dials > 13 {
-		t.Errorf("the home node was dialled %d times in an hour", dials)
-	}
+	return w
+}
+
+// checkDeliveryOnReturn lets the home node of withUndeliveredOutcome return, and checks that it gets the outcome at once.
+func checkDeliveryOnReturn(t *testing.T, w *Concert) {
+	t.Helper()
 	w.Lost = nil
 	w.Members()
 	w.Pass(time.Second)
@@ -264,18 +264,23 @@ func TestAHomeNodeThatIsLongGoneIsRarelyDialled(t *testing.T) {
 	}
 }
 
+// TestAHomeNodeThatIsLongGoneIsRarelyDialled: an old node keeps outcomes for many home nodes that never return. One that
+// does return gets its outcome at once.
+func TestAHomeNodeThatIsLongGoneIsRarelyDialled(t *testing.T) {
+	w := withUndeliveredOutcome(t)
+	w.Pass(6 * time.Minute)
+	uplink := w.Nodes["worker"].Leases.Uplink("home")
+	before := EpochOf(uplink)
+	w.Pass(time.Hour + 2*time.Minute)
+	if dials := EpochOf(uplink) - before; dials > 13 {
+		t.Errorf("the home node was dialled %d times in an hour", dials)
+	}
+	checkDeliveryOnReturn(t, w)
+}
+
 // TestAHomeNodeThatHasLeftIsRarelyDialled: a node that has left needs no time to prove that it is gone.
 func TestAHomeNodeThatHasLeftIsRarelyDialled(t *testing.T) {
-	w := NewConcert(t, map[PeerID]int{"home": 0, "worker": 1})
-	w.Members()
-	w.Pass(5 * time.Second)
-	w.Submit("home", 1, Terms{Name: "c", Kind: task.KindProc, Durable: true})
-	w.Settle()
-	w.Lost = between("home", "worker")
-	if w.Done("worker", time.Second) != 1 {
-		t.Fatalf("the worker has not run the task: %v", w)
-	}
-	w.Step("worker", Members{List: []Member{{Peer: "worker"}}})
+	w := withUndeliveredOutcome(t)
 	w.Step("worker", Left{Peer: "home"})
 	uplink := w.Nodes["worker"].Leases.Uplink("home")
 	before := EpochOf(uplink)
@@ -283,12 +288,7 @@ func TestAHomeNodeThatHasLeftIsRarelyDialled(t *testing.T) {
 	if dials := EpochOf(uplink) - before; dials > 1 {
 		t.Errorf("the home node was dialled %d times in four minutes", dials)
 	}
-	w.Lost = nil
-	w.Members()
-	w.Pass(time.Second)
-	if len(CommitsOf(w, "home", 0)) != 1 {
-		t.Errorf("the outcome has not arrived a second after the home node's return: %v", w)
-	}
+	checkDeliveryOnReturn(t, w)
 }
 
 // TestARestoredHomeNodeIssuesNoJobIDTwice: a backup of a data directory makes a second process start with the same
