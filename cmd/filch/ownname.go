@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/background"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/machines"
 	"github.com/filchsched/filch/exec/again"
@@ -30,11 +31,15 @@ func startWithUniqueName(ctx context.Context, config node.Config, errs io.Writer
 			config.Name = strings.TrimSpace(string(stored))
 		}
 	}
+	timeout := firstNamesTimeout
+	if background.HasMetPeers(config.DataDir) {
+		timeout = laterNamesTimeout
+	}
 	n, err := node.Start(ctx, config)
 	if err != nil || config.Name != "" || config.DataDir == "" || len(config.Join) == 0 {
 		return n, err
 	}
-	own, taken := waitForMemberNames(ctx, n)
+	own, taken := waitForMemberNames(ctx, n, timeout)
 	name := machines.FreeName(own, taken)
 	if own == "" || name == own {
 		return n, nil
@@ -50,16 +55,25 @@ func startWithUniqueName(ctx context.Context, config node.Config, errs io.Writer
 	return node.Start(ctx, config)
 }
 
-// memberNamesTimeout is how long a joining node waits to learn the names of its peers.
-const memberNamesTimeout = 2 * time.Second
+// A joining node waits for a limited time to learn the names of its peers. A new node allows for a slow link or a busy
+// peer. A node that has met its peers before has checked its name then, and now they may all be switched off.
+const (
+	firstNamesTimeout = 15 * time.Second
+	laterNamesTimeout = 2 * time.Second
+	namesPollInterval = 20 * time.Millisecond
+)
 
-// waitForMemberNames returns the name of a joining node and the names of its peers.
-func waitForMemberNames(ctx context.Context, n *node.Node) (own string, taken []string) {
-	ctx, cancel := context.WithTimeout(ctx, memberNamesTimeout)
+// waitForMemberNames returns the name of a joining node and the names of its peers. It returns no names if the node stops
+// or has not joined within the timeout.
+func waitForMemberNames(ctx context.Context, n *node.Node, timeout time.Duration) (own string, taken []string) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_ = n.WaitJoined(ctx)
+	if err := n.WaitJoined(ctx); err != nil {
+		return "", nil
+	}
+	joinedAt := time.Now()
 	// After a timeout, use the names that have arrived so far.
-	_ = again.Until(ctx, memberNamesTimeout/100, memberNamesTimeout/100, func() (bool, error) {
+	_ = again.Until(ctx, namesPollInterval, namesPollInterval, func() (bool, error) {
 		all := n.Members()
 		own, taken = "", nil
 		for _, m := range all {
@@ -69,7 +83,10 @@ func waitForMemberNames(ctx context.Context, n *node.Node) (own string, taken []
 				taken = append(taken, m.Name)
 			}
 		}
-		return !slices.ContainsFunc(all, hasNotAnnouncedName) && len(taken) > 0, nil
+		if len(taken) == 0 { // the join string names no other node, so this node may be the first of its cluster
+			return time.Since(joinedAt) >= discoveryTimeout, nil
+		}
+		return !slices.ContainsFunc(all, hasNotAnnouncedName), nil
 	})
 	return own, taken
 }

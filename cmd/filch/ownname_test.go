@@ -5,7 +5,9 @@ package main
 import (
 	"os"
 	"slices"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
@@ -37,4 +39,22 @@ func TestNodesOfOneNameGetNumbers(t *testing.T) {
 	first.until(t, "the second node is gone", func(all map[string]control.Member) bool { return count(all, control.StateAlive) == 1 })
 	startUp(t, dir, first.join, "--listen", "127.0.0.1:0", "--join-file", "-")
 	names("it keeps that")
+}
+
+// TestANewNodeGetsANumberIfItsPeerAnswersLate: a slow link or a busy machine must not leave two nodes with one name.
+func TestANewNodeGetsANumberIfItsPeerAnswersLate(t *testing.T) {
+	t.Parallel()
+	host, err := os.Hostname()
+	steady.Needs(t, steady.Facility("a host name", err))
+	first := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0")
+	if err := first.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	thaw := time.AfterFunc(2*laterNamesTimeout, func() { first.Process.Signal(syscall.SIGCONT) })
+	defer thaw.Stop()
+	second := startUp(t, t.TempDir(), first.join, "--listen", "127.0.0.1:0", "--join-file", "-")
+	about, err := control.NewClient(second.socket).Node(t.Context())
+	if err != nil || about.Name != host+"-2" {
+		t.Errorf("the second node is named %q (%v), want %s-2", about.Name, err, host)
+	}
 }

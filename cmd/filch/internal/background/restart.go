@@ -235,7 +235,7 @@ func HasBeenInCluster(sockets []string) bool { return clusteredDir(sockets) != "
 // clusteredDir returns the data directory of the node that HasBeenInCluster looks for, or "" if there is none.
 func clusteredDir(sockets []string) string {
 	for _, dir := range dataDirsOf(sockets) {
-		if hasMetPeers(dir) && isPrivateDir(dir) {
+		if HasMetPeers(dir) && isPrivateDir(dir) {
 			return dir
 		}
 	}

@@ -145,7 +145,7 @@ func lastLine(path string) string {
 // It gives up after a few seconds, because all other machines may be off. It does not wait if the node has been neither
 // told to join nor in contact with another node before.
 func (l *Launch) AwaitPeers(ctx context.Context, client *control.Client, joins bool) (members []control.Member) {
-	expectsPeers := joins || hasMetPeers(l.DataDir)
+	expectsPeers := joins || HasMetPeers(l.DataDir)
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	_ = again.Until(ctx, pollInterval, pollInterval, func() (bool, error) {
@@ -160,8 +160,8 @@ func (l *Launch) AwaitPeers(ctx context.Context, client *control.Client, joins b
 	return members
 }
 
-// hasMetPeers reports whether the node with the data directory dir has ever been in contact with another node.
-func hasMetPeers(dir string) bool {
+// HasMetPeers reports whether the node with the data directory dir has ever been in contact with another node.
+func HasMetPeers(dir string) bool {
 	info, err := os.Stat(filepath.Join(dir, peersFile))
 	return err == nil && info.Size() > 0
 }
