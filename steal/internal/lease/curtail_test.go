@@ -95,3 +95,18 @@ func TestARecallOfPartOfARunIsAnswered(t *testing.T) {
 	w.Pass(30 * time.Second)
 	w.RecallsStop(t, "home", "thief")
 }
+
+// TestCurtailedTasksDoNotCountAsStarted: the metrics would count them again on the node that runs them later.
+func TestCurtailedTasksDoNotCountAsStarted(t *testing.T) {
+	w, p := startedTogether(t)
+	w.Step("thief", Curtailed{Piece: p, Left: p.Len() - 2})
+	w.Step("home", CancelJob{Job: p.Job})
+	w.Settle()
+	p.Hi = p.Lo + 2
+	w.Runs["thief"] = nil
+	w.Step("thief", Finished{Piece: p, State: task.Cancelled, Ran: time.Second})
+	times := w.Nodes["thief"].Times()[task.KindFunc]
+	if got := times.Waits.Count(); got != 2 {
+		t.Errorf("%d tasks count as started, want 2", got)
+	}
+}

@@ -81,7 +81,9 @@ type WorkProvider interface {
 func (m *Machine) AllocateRun(e proto.Run, came time.Duration) (gated bool) {
 	n := m.CoresOf(&e.Terms)
 	r := &ActiveRun{cores: n, isFunction: e.Terms.Kind == task.KindFunc, yieldPolicy: e.Terms.Yield, memClass: memoryClassOf(&e.Terms.Needs), minRunBeforePreempt: e.Safe, startedAt: m.Now, expectedRunTime: m.pessimisticRunTime(&e.Terms) * time.Duration(e.Piece.Len()), histograms: m.timesOf(e.Terms.Kind)}
-	r.histograms.Waits.Observe(m.Now-came, e.Piece.Len())
+	// EndRun counts the other tasks of a batch, because ShrinkRun may take them out before they begin.
+	r.queueWait = m.Now - came
+	r.histograms.Waits.Observe(r.queueWait, 1)
 	m.chargeRun(r, e.Piece, &e.Terms)
 	m.runs[e.Piece] = r
 	r.mode = m.startModeFor(n)

@@ -38,6 +38,7 @@ type ActiveRun struct {
 	runAwaitingGang     *proto.Run    // the Run to emit once the task's whole gang is ready; nil if the engine has it
 	isGangMember        bool
 	startedAt           time.Duration
+	queueWait           time.Duration     // how long the piece waited on this node before it started
 	expectedRunTime     time.Duration     // a pessimistic estimate of the run time, made at the start
 	histograms          *report.KindTimes // the wait and run time histograms for this kind of task
 	nextAdvanceReportAt time.Duration     // the earliest time of the next report that the call is advancing
@@ -73,6 +74,9 @@ func (m *Machine) EndRun(p proto.Piece, ran time.Duration, stopped bool) bool {
 	m.clampBlockedCores()
 	if ran <= 0 {
 		ran = m.Now - r.startedAt
+	}
+	if p.Len() > 1 {
+		r.histograms.Waits.Observe(r.queueWait, p.Len()-1)
 	}
 	if !stopped {
 		r.histograms.Runs.Observe(ran/time.Duration(p.Len()), p.Len())
