@@ -106,17 +106,18 @@ func TestEveryMetricIsDocumented(t *testing.T) {
 func TestMetricsMove(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, withSquare(1), withSquare(1))
-	const tasks = 90
-	j, err := nodes[0].SubmitCalls(context.Background(), squares(tasks, 5*time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
+	// Each job may use only one node. Otherwise an idle node could repeat a slow call, and the counts would vary.
+	const tasks, given = 90, 40
+	for avoided, count := range []int{given, tasks - given} {
+		calls := squares(count, 5*time.Millisecond)
+		calls.Avoid = []string{nodes[avoided].ID()}
+		j, err := nodes[0].SubmitCalls(context.Background(), calls)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkSquares(t, j, count)
 	}
-	hosts := checkSquares(t, j, tasks)
 	home, thief := metricsOf(t, nodes[0]), metricsOf(t, nodes[1])
-	given := float64(hosts[nodes[1].ID()])
-	if given == 0 {
-		t.Fatal("nothing was stolen")
-	}
 	for _, c := range []struct {
 		name   string
 		f      map[string][]sample
