@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -167,6 +168,7 @@ func TestTheArgumentsOfATaskCountOnce(t *testing.T) {
 
 // TestAHomeNodeNeedNotBeOneOfTheDevices submits a job for the nodes with a label to a node without it.
 func TestAHomeNodeNeedNotBeOneOfTheDevices(t *testing.T) {
+	steady.Needs(t, steady.Facility("views", view.Probe(t.TempDir())))
 	laptop, _ := startPair(t, []string{"laptop", "--label", "role=camera"}, []string{"server"})
 	if _, errs, code := laptop.verbIn(t, t.TempDir(), "submit --each --carry --require role=camera --home server true"); code != 0 {
 		t.Errorf("exit %d: %s", code, errs)

@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -94,6 +95,11 @@ func startUpWith(t testing.TB, dir string, stdin string, env []string, args ...s
 	t.Cleanup(func() {
 		c.Process.Kill()
 		p.waited()
+		// A killed node may leave the work directory of an overlay, which the kernel has created without any permissions.
+		workDirs, _ := filepath.Glob(filepath.Join(dir, "attempts", "*", "work", "work"))
+		for _, workDir := range workDirs {
+			_ = os.Chmod(workDir, 0o700) // the removal of the test's directory reports a failure
+		}
 		if strings.Contains(p.said.String(), "WARNING: DATA RACE") { // a node that is killed has no exit code for that
 			t.Error("the race detector has found something")
 		}
