@@ -160,7 +160,16 @@ func TestAloneNodeRunsJobs(t *testing.T) {
 // them can explain its tasks, and both sides count what was stolen.
 func TestPeersTakeWork(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, withSquare(1), withSquare(1), withSquare(1))
+	var started [3]atomic.Uint64 // the calls that each node has started, including second attempts
+	var configs []Config
+	for i := range started {
+		countedSquare := func(ctx context.Context, args []byte) ([]byte, error) {
+			started[i].Add(1)
+			return square(ctx, args)
+		}
+		configs = append(configs, Config{Workers: 1, Functions: map[string]Function{"square": countedSquare}})
+	}
+	nodes := cluster(t, configs...)
 	const tasks = 300
 	j, err := nodes[0].SubmitCalls(t.Context(), squares(tasks, 5*time.Millisecond))
 	if err != nil {
@@ -201,9 +210,14 @@ func TestPeersTakeWork(t *testing.T) {
 				there += x.Tasks
 			}
 		}
-		lostRaces := there - (tasks - uint64(hosts[n.ID()])) // the last task of each peer may have been repeated
-		if i == 0 && (here != 0 || lostRaces > 2) || i > 0 && here < uint64(hosts[n.ID()]) {
-			t.Errorf("%s counts %+v, but ran %d of %d", n.config.Name, s.Steals, hosts[n.ID()], tasks)
+		// Any number of slow calls may have been repeated, and an attempt that has lost may or may not be counted. Without
+		// second attempts, both bounds are equal.
+		counted, least, most := here, uint64(hosts[n.ID()]), started[i].Load()
+		if i == 0 {
+			counted, least, most = there, tasks-least, started[1].Load()+started[2].Load()
+		}
+		if counted < least || counted > most || i == 0 && here != 0 {
+			t.Errorf("%s counts %+v, want %d to %d stolen tasks", n.config.Name, s.Steals, least, most)
 		}
 	}
 }
