@@ -1,4 +1,4 @@
-//go:build system
+//go:build system && unix
 
 package main
 
@@ -47,9 +47,7 @@ func TestANewNodeGetsANumberIfItsPeerAnswersLate(t *testing.T) {
 	host, err := os.Hostname()
 	steady.Needs(t, steady.Facility("a host name", err))
 	first := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0")
-	if err := first.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	freeze(t, first.Process)
 	thaw := time.AfterFunc(2*laterNamesTimeout, func() { first.Process.Signal(syscall.SIGCONT) })
 	defer thaw.Stop()
 	second := startUp(t, t.TempDir(), first.join, "--listen", "127.0.0.1:0", "--join-file", "-")
