@@ -99,8 +99,14 @@ type idleDetector struct {
 
 // shouldRelease is called once in each checkInterval, with the bytes that the process has allocated so far.
 func (d *idleDetector) shouldRelease(allocated uint64) bool {
+	limit := uint64(maxIdleBytes)
+	if d.idleChecks >= releaseAgainAfter {
+		// A request for metrics can exceed maxIdleBytes on an old node. Two more releases would cost as much as minutes of
+		// idling, and would free no more garbage than an idle node keeps anyway.
+		limit = idleGarbageBytes
+	}
 	d.idleChecks++
-	if allocated-d.lastAllocated > maxIdleBytes {
+	if allocated-d.lastAllocated > limit {
 		d.idleChecks = 0
 	}
 	d.lastAllocated = allocated

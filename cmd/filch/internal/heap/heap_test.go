@@ -12,14 +12,17 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 func TestMemoryIsReleasedTwiceAfterEachPeriodOfWork(t *testing.T) {
 	const (
-		work = "WW.......W..W......"
-		want = "..R...R...R..R...R."
+		work = "WW.......W..w.......w......" // w is light work, which counts only until the second release
+		want = "..R...R...R..R...R........."
 	)
 	var detector idleDetector
 	var allocated uint64
 	for i := range len(work) {
 		allocated += maxIdleBytes / 10
-		if work[i] == 'W' {
+		switch work[i] {
+		case 'W':
+			allocated += idleGarbageBytes
+		case 'w':
 			allocated += maxIdleBytes
 		}
 		if got := detector.shouldRelease(allocated); got != (want[i] == 'R') {
