@@ -29,6 +29,9 @@ const (
 	maxBookAddrsPerPeer = 8
 	// maxBookFileSize is the size of the largest address book file that is read, in bytes.
 	maxBookFileSize = 1 << 20
+	// contactSaveInterval is how long the times of contacts may stay unsaved. Even idle nodes reconnect several times a
+	// minute, and each save wears a flash disk. After a crash, old times only change the order in which peers are dialled.
+	contactSaveInterval = 15 * time.Minute
 )
 
 // An addressBook stores peers and their last working addresses on disk, so that a node finds its cluster again after a
@@ -37,6 +40,7 @@ type addressBook struct {
 	mu       sync.Mutex
 	file     string // the path at which the address book is saved, or "" if it is not saved
 	dirty    bool
+	saveAt   time.Time // when changes are due to be saved; zero after a change of addresses
 	peers    map[peer.ID]*bookEntry
 	saveSoon chan struct{} // wakes saveBookLoop when a new address is not on disk yet
 }
@@ -163,6 +167,7 @@ func (b *addressBook) recordConnected(ids []peer.ID, now time.Time) {
 // requestSaveLocked asks saveBookLoop to save the address book soon. It is called for new addresses, but not for each
 // contact with a known peer.
 func (b *addressBook) requestSaveLocked() {
+	b.saveAt = time.Time{}
 	select {
 	case b.saveSoon <- struct{}{}:
 	default:
@@ -201,7 +206,7 @@ func (b *addressBook) removeAddr(id peer.ID, from ma.Multiaddr) {
 	if p == nil || !slices.ContainsFunc(p.addrs, from.Equal) {
 		return
 	}
-	b.dirty = true
+	b.dirty, b.saveAt = true, time.Time{}
 	if p.addrs = slices.DeleteFunc(p.addrs, from.Equal); len(p.addrs) == 0 {
 		delete(b.peers, id)
 	}
@@ -213,7 +218,7 @@ func (b *addressBook) forget(id peer.ID) {
 	defer b.mu.Unlock()
 	if _, known := b.peers[id]; known {
 		delete(b.peers, id)
-		b.dirty = true
+		b.dirty, b.saveAt = true, time.Time{}
 	}
 }
 
@@ -238,6 +243,13 @@ func (b *addressBook) listLocked() []peer.AddrInfo {
 	return infos
 }
 
+// isSaveDue reports whether the address book has changes that should not stay unsaved any longer.
+func (b *addressBook) isSaveDue() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.dirty && !time.Now().Before(b.saveAt)
+}
+
 // save writes the address book to its file if it has changed. It replaces the file atomically, so a crash leaves either
 // the old or the new version.
 func (b *addressBook) save() error {
@@ -254,7 +266,7 @@ func (b *addressBook) save() error {
 		}
 		f.Peers = append(f.Peers, p)
 	}
-	b.dirty = false
+	b.dirty, b.saveAt = false, time.Now().Add(contactSaveInterval)
 	b.mu.Unlock()
 	text, err := json.MarshalIndent(f, "", " ")
 	if err != nil {
@@ -262,7 +274,7 @@ func (b *addressBook) save() error {
 	}
 	if err := durable.Replace(b.file, bytes.NewReader(append(text, '\n'))); err != nil {
 		b.mu.Lock()
-		b.dirty = true // the next save tries again
+		b.dirty, b.saveAt = true, time.Time{} // the next save tries again
 		b.mu.Unlock()
 		return err
 	}

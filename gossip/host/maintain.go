@@ -27,7 +27,9 @@ func (h *Host) maintenanceLoop() {
 				h.discovery.restart()
 			}
 		}
-		h.saveBook()
+		if h.book.isSaveDue() {
+			h.saveBook()
+		}
 		h.logPathChanges()
 	}
 }

@@ -130,6 +130,42 @@ func TestBookIsSavedSoonAndNotTooOften(t *testing.T) {
 	})
 }
 
+func TestOnlyTimesOfContactsStayUnsaved(t *testing.T) {
+	id := identity.New().ID()
+	at, other := ma.StringCast("/ip4/10.0.0.1/tcp/1"), ma.StringCast("/ip4/10.0.0.2/tcp/1")
+	for name, test := range map[string]struct {
+		change      func(*addressBook)
+		isDueAtOnce bool
+	}{
+		"outbound contact":   {func(b *addressBook) { b.recordOutbound(id, at, time.Now()) }, false},
+		"inbound contact":    {func(b *addressBook) { b.recordInbound(id, []ma.Multiaddr{at}, time.Now()) }, false},
+		"lasting connection": {func(b *addressBook) { b.recordConnected([]peer.ID{id}, time.Now()) }, false},
+		"new address":        {func(b *addressBook) { b.recordOutbound(id, other, time.Now()) }, true},
+		"removed address":    {func(b *addressBook) { b.removeAddr(id, at) }, true},
+		"forgotten peer":     {func(b *addressBook) { b.forget(id) }, true},
+	} {
+		file := filepath.Join(t.TempDir(), "book")
+		synctest.Test(t, func(t *testing.T) {
+			b, err := openAddressBook(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			b.recordOutbound(id, at, time.Now())
+			if err := b.save(); err != nil {
+				t.Fatal(err)
+			}
+			test.change(b)
+			if got := b.isSaveDue(); got != test.isDueAtOnce {
+				t.Errorf("%s: isSaveDue = %v at once, want %v", name, got, test.isDueAtOnce)
+			}
+			time.Sleep(contactSaveInterval)
+			if !b.isSaveDue() {
+				t.Errorf("%s: no save is due after %v", name, contactSaveInterval)
+			}
+		})
+	}
+}
+
 // TestTheBookHasTheLatestAddresses of a peer that was in many networks.
 func TestTheBookHasTheLatestAddresses(t *testing.T) {
 	b := &addressBook{peers: make(map[peer.ID]*bookEntry), saveSoon: make(chan struct{}, 1)}
