@@ -3,6 +3,7 @@ package copies
 import (
 	"context"
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 
@@ -35,15 +36,20 @@ func (c *Copies) Status(job string) (s Status, ok bool) {
 }
 
 // Statuses describes all logs on this node, in no particular order.
-func (c *Copies) Statuses() (all []Status) {
-	c.mu.Lock()
-	files := slices.Collect(maps.Values(c.files))
-	c.mu.Unlock()
-	all = slices.Grow(all, len(files))
-	for _, f := range files {
-		all = append(all, f.status())
+func (c *Copies) Statuses() (all []Status) { return slices.Collect(c.StatusesSeq()) }
+
+// StatusesSeq is like Statuses, but builds no slice, which takes megabytes on an old node. It holds no lock while it yields.
+func (c *Copies) StatusesSeq() iter.Seq[Status] {
+	return func(yield func(Status) bool) {
+		c.mu.Lock()
+		files := slices.AppendSeq(make([]*logFile, 0, len(c.files)), maps.Values(c.files))
+		c.mu.Unlock()
+		for _, f := range files {
+			if !yield(f.status()) {
+				return
+			}
+		}
 	}
-	return all
 }
 
 // Generation returns a number that changes whenever a log is created, replaced or deleted, or one of this node's jobs
