@@ -19,6 +19,7 @@ import (
 const (
 	checkInterval = 20 * time.Second
 	// A process that allocates less than maxIdleBytes in a checkInterval is idle. Gossip needs about a tenth of that.
+	// After the second release of memory, the limit is idleGarbageBytes instead.
 	maxIdleBytes = 4 << 20
 	// releaseAgainAfter is the number of idle checks after which memory is released a second time. By then the node has
 	// closed the views and connections that it had kept for the next job.
