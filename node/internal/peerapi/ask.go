@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -20,6 +22,11 @@ import (
 // exitProbeDelay is how long a node waits for an answer before it checks whether the member's process has exited. That
 // check detects a dead member seconds before gossip marks it as failed.
 const exitProbeDelay = 300 * time.Millisecond
+
+// maxQueryAttempts is how often a GET request is sent if its connection fails. The QUIC connections to a process that was
+// killed appear to work until they are next used, and there are two of them if both sides had dialled. Other requests
+// are sent only once, because the process may have acted on them before it ended.
+const maxQueryAttempts = 3
 
 // Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is
 // known to be gone. The error is a *control.Error that names the member.
@@ -117,17 +124,31 @@ func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil, err
 	}
+	isQuery := r.Method == http.MethodGet && (r.Body == nil || r.Body == http.NoBody)
+	for attempt := 1; ; attempt++ {
+		resp, isConnLost, err := w.send(r)
+		if !isConnLost || !isQuery || attempt == maxQueryAttempts {
+			return resp, err
+		}
+	}
+}
+
+// send makes one attempt at a request. isConnLost reports that the request was given a connection, which then failed
+// although the member is not known to be gone.
+func (w memberTransport) send(r *http.Request) (resp *http.Response, isConnLost bool, err error) {
 	asked, end := w.peers.requestContext(r.Context(), w.to)
-	resp, err := w.Transport.RoundTrip(r.WithContext(asked))
+	var hadConn atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hadConn.Store(true) }}
+	resp, err = w.Transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(asked, trace)))
 	if err != nil {
 		defer end()
 		if r.Context().Err() != nil {
-			return nil, err
+			return nil, false, err
 		}
-		return nil, w.peers.requestError(asked, w.to, err)
+		return nil, hadConn.Load() && asked.Err() == nil, w.peers.requestError(asked, w.to, err)
 	}
 	resp.Body = cancelOnCloseBody{resp.Body, end}
-	return resp, nil
+	return resp, false, nil
 }
 
 // IsRestricted reports whether the member is restricted. Package control asks before it relies on an answer.
