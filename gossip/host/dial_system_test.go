@@ -19,6 +19,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 	"github.com/marcopolo/simnet"
 	ma "github.com/multiformats/go-multiaddr"
 	"github.com/quic-go/quic-go"
@@ -122,6 +123,54 @@ func TestDialThatIsGivenUpDoesNotCount(t *testing.T) {
 	second.Close()
 	connect(t, b, info(a))
 	says(t, b, a.ID(), "on another one")
+}
+
+// A killableSocket is one process's use of a socket that a later process uses again.
+type killableSocket struct {
+	net.PacketConn
+	isKilled atomic.Bool
+}
+
+func (s *killableSocket) WriteTo(packet []byte, to net.Addr) (int, error) {
+	if s.isKilled.Load() {
+		return len(packet), nil
+	}
+	return s.PacketConn.WriteTo(packet, to)
+}
+
+func (s *killableSocket) Close() error { return nil }
+
+// TestADialReplacesAConnectionToAKilledProcess checks the case in which libp2p answers a dial with an unused connection
+// to the peer's previous process.
+func TestADialReplacesAConnectionToAKilledProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nw := &simnet.Simnet{LatencyFunc: simnet.StaticLatency(time.Millisecond)}
+		link := simnet.LinkSettings{BitsPerSecond: 100_000_000}
+		address := &net.UDPAddr{IP: simnet.IntToPublicIPv4(1), Port: 7447}
+		endpoint := nw.NewEndpoint(address, simnet.NodeBiDiLinkSettings{Downlink: link, Uplink: link})
+		defer endpoint.Close()
+		startServer := func(socket *killableSocket) *Host {
+			return start(t, simulated(nw, 1), func(c *Config) {
+				c.QUIC = append(c.QUIC, quicreuse.OverrideListenUDP(func(string, *net.UDPAddr) (net.PacketConn, error) { return socket, nil }))
+			})
+		}
+		firstSocket := &killableSocket{PacketConn: endpoint}
+		client, server := start(t, simulated(nw, 0)), startServer(firstSocket)
+		nw.Start()
+		t.Cleanup(nw.Close)
+
+		client.Learn(server.ID(), server.Addrs())
+		if _, err := client.swarm.DialPeer(within(t, patience), server.ID()); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		firstSocket.isKilled.Store(true)
+		server.Close()
+		server = startServer(&killableSocket{PacketConn: endpoint})
+		if err := client.dial(within(t, patience), server.ID()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestHelloMayComeBeforeTheConnectionIsTold: libp2p returns a connection to the dialling call before it announces it.

@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	"github.com/quic-go/quic-go"
 )
 
 // A peer behind NAT or a firewall cannot be dialled, but it can dial. So a node that cannot reach a peer asks the peer
@@ -153,7 +154,8 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 var errPeerAbandonedDial = errors.New("the peer connected to this node, but disconnected before the handshake was complete")
 
 // dial dials a peer and returns when both sides have admitted each other. It retries if the peer's accept queue was
-// full, or if the peer dialled this node at the same time and abandoned that connection.
+// full, if the peer dialled this node at the same time and abandoned that connection, or if libp2p returned a connection
+// to the peer's previous process.
 func (h *Host) dial(ctx context.Context, id peer.ID) error {
 	if err := h.dialLimiter.waitForBackoff(ctx, id); err != nil {
 		return fmt.Errorf("connecting to %s, which did not answer the last dial: %w", id, err)
@@ -164,7 +166,8 @@ func (h *Host) dial(ctx context.Context, id peer.ID) error {
 		if err != nil && len(h.usableConns(id)) == 0 {
 			h.dialLimiter.recordFailure(id, begun)
 		}
-		if !isAcceptQueueFull(err) && !errors.Is(err, errPeerAbandonedDial) || wait > maxBusyRedialDelay {
+		isTransient := isAcceptQueueFull(err) || errors.Is(err, errPeerAbandonedDial) || errors.As(err, new(*quic.StatelessResetError))
+		if !isTransient || wait > maxBusyRedialDelay {
 			return h.admission.explainRefusal(id, err)
 		}
 		select {
