@@ -18,7 +18,10 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // quietCluster is a cluster in which gossip has not noticed any failure.
 type quietCluster struct{}
