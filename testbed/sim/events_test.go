@@ -18,6 +18,7 @@ import (
 
 // TestEveryEventIsSimulated fails if the scheduler has an event that no world with seeded faults sends to it.
 func TestEveryEventIsSimulated(t *testing.T) {
+	skipInQuickRun(t)
 	t.Parallel()
 	missing := declaredEvents(t)
 	if !missing["Tick"] {

@@ -3,19 +3,18 @@ package sim
 import (
 	"testing"
 	"time"
-
-	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestWorkGoesWhereItsFilesAre: three jobs one after the other read the same files. A home that knows which nodes have them sends fewer bytes than one that does
 // not, and is ready sooner.
 func TestWorkGoesWhereItsFilesAre(t *testing.T) {
+	skipInQuickRun(t)
 	t.Parallel()
 	var sent [2]int64
 	var took [2]time.Duration
 	for k, blind := range []bool{true, false} {
 		s := atScale(20)
-		s.checkInvariants = steady.IsCI() // the checks take most of the time
+		s.checkInvariants = true
 		p := newScaleWorld(s)
 		f := newInputFiles(400, 20<<20, blind)
 		var loads []*workload

@@ -127,6 +127,7 @@ func contests() []contest {
 
 // TestJobsShareTheCluster checks that jobs which all want more cores divide the whole cluster by their weights.
 func TestJobsShareTheCluster(t *testing.T) {
+	skipInQuickRun(t)
 	t.Parallel()
 	for _, c := range contests() {
 		t.Run(c.name, func(t *testing.T) {

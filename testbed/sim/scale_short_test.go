@@ -165,8 +165,8 @@ func central(loads []*workload, cores int) []time.Duration {
 	}
 }
 
-// skipInQuickRun leaves a test to CI and to "make fair", because its figures mean nothing in a smaller or shorter world.
+// skipInQuickRun leaves a slow test to CI and to runs with -full. It is for tests that mean nothing in a smaller or shorter world.
 func skipInQuickRun(t *testing.T) {
 	t.Helper()
-	steady.OnRequest(t, *flagFull || steady.IsCI(), "set CI=true, or run make fair")
+	steady.OnRequest(t, *flagFull || steady.IsCI(), "set CI=true, or give -full")
 }

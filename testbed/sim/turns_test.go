@@ -12,7 +12,6 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/cause"
 	"github.com/filchsched/filch/steal/core"
-	"github.com/filchsched/filch/testbed/steady"
 )
 
 // endless is more tasks than any test finishes.
@@ -80,6 +79,7 @@ func startLab(t *testing.T, nodes ...core.Config) *lab {
 // TestScarceResourcesAreSharedFairly checks that jobs run as many tasks as their fair shares allow, within a tenth,
 // wherever they were submitted and however long the first job has had everything.
 func TestScarceResourcesAreSharedFairly(t *testing.T) {
+	skipInQuickRun(t)
 	t.Parallel()
 	gpu := func(home int) labJob { return streamOf(home, "gpu=1") }
 	type scenario struct {
@@ -113,7 +113,6 @@ func TestScarceResourcesAreSharedFairly(t *testing.T) {
 	}
 	for name, s := range all {
 		t.Run(name, func(t *testing.T) {
-			steady.OnRequest(t, name != "ten times the size" || steady.IsCI(), "set CI=true")
 			l := startLab(t, s.nodes...)
 			if name == "a slow link" {
 				l.latency = 100 * time.Millisecond

@@ -206,6 +206,7 @@ func TestASlowMachineNeverDelaysAJob(t *testing.T) {
 
 // TestALongJobUsesEveryMachine compares the throughput with the sum of all speeds.
 func TestALongJobUsesEveryMachine(t *testing.T) {
+	skipInQuickRun(t)
 	t.Parallel()
 	var r ratios
 	for _, slowdown := range []float64{2, 5, 20} {
@@ -233,6 +234,7 @@ func TestTasksThatMayRunTwiceNeedNoKnownSpeeds(t *testing.T) {
 
 // TestHeavyTailsAndThrottledMachines compares sums over several seeds, because luck decides where the longest task runs.
 func TestHeavyTailsAndThrottledMachines(t *testing.T) {
+	skipInQuickRun(t)
 	t.Parallel()
 	seeds, slowdowns, counts := uint64(3), []float64{5}, []uint64{20}
 	if *flagFull {

@@ -189,22 +189,24 @@ func testASnapshotGrowsWhileItsMachineIsThere(t *testing.T) {
 func TestOpeningALargeFileThatTheSnapshotLacksFails(t *testing.T) {
 	large := strings.Repeat("x", store.PieceSize+1)
 	for name, want := range map[string]error{".local/lib/tool/large": snapshot.ErrAway, "private": machine.ErrWithheld} {
-		l := newLaptop(t, map[string]string{"project/in": "input", name: large})
-		client, _, _ := seenBy(t, l.snapshot(t))
-		home := &pausingHome{machineClient: client, view: new(view.View)} // without commands, it does not repeat requests
-		at := filepath.Join(l.home, name)
-		entry, err := home.Look(t.Context(), at)
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.off.Store(true)
-		file, err := home.Open(t.Context(), at, &entry)
-		if err == nil {
-			file.Close()
-		}
-		if !errors.Is(err, want) {
-			t.Errorf("opening %s returned %v, want %v", name, err, want)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			l := newLaptop(t, map[string]string{"project/in": "input", name: large})
+			client, _, _ := seenBy(t, l.snapshot(t))
+			home := &pausingHome{machineClient: client, view: new(view.View)} // without commands, it does not repeat requests
+			at := filepath.Join(l.home, name)
+			entry, err := home.Look(t.Context(), at)
+			if err != nil {
+				t.Fatal(err)
+			}
+			l.off.Store(true)
+			file, err := home.Open(t.Context(), at, &entry)
+			if err == nil {
+				file.Close()
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("opening %s returned %v, want %v", name, err, want)
+			}
+		})
 	}
 }
 
