@@ -145,14 +145,10 @@ func openRootOf(n *seccompNotification) (int, error) {
 }
 
 // resolveInRoot resolves the symbolic links in a path as a process would that has the descriptor root as its root
-// directory. It returns "" if that process could not open the path either, and the path itself if the lookup fails only
-// for this process, as it does if the user namespace of a view lacks this process's user.
+// directory. It returns "" if that process could not open the path either, and the path itself if the lookup fails for
+// another reason, such as the permissions of the process that makes it.
 func (n *seccompNotification) resolveInRoot(root int, path string, flags int) string {
-	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC | uint64(flags), Resolve: unix.RESOLVE_IN_ROOT}
-	fd, err := unix.Openat2(root, path, &how)
-	for err == unix.EAGAIN || err == unix.EINTR { // a concurrent rename disturbed the lookup
-		fd, err = unix.Openat2(root, path, &how)
-	}
+	file, err := n.openInRoot(root, path, flags)
 	switch err {
 	case nil:
 	case unix.ENOENT, unix.ENOTDIR, unix.ELOOP:
@@ -160,8 +156,8 @@ func (n *seccompNotification) resolveInRoot(root int, path string, flags int) st
 	default:
 		return filepath.Clean(path)
 	}
-	defer unix.Close(fd)
-	at, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
+	defer file.Close()
+	at, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(int(file.Fd())))
 	n.noteFailure(err)
 	return at
 }

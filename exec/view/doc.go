@@ -51,7 +51,7 @@
 // # Invariants
 //
 //   - Nothing is mounted in the machine's own namespace. Mounts and processes end with the View, and with this process,
-//     however it ends.
+//     however it ends. This process therefore never opens a path in the view itself (holder/open_linux.go).
 //   - A command sees neither the changes of other commands nor changes on the home node while it runs. With a
 //     Rechecker, it is aborted if it uses a file that has changed.
 //   - Processes that a command leaves behind may go on working for half a minute, and are killed once they are idle. As

@@ -5,6 +5,7 @@ package view
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -84,6 +85,15 @@ func startOther(t testing.TB, h *home, before ...string) *other {
 	return o
 }
 
+// startOtherAsAnn starts the process as an ordinary user who may open /dev/fuse.
+func startOtherAsAnn(t testing.TB, h *home) *other {
+	t.Helper()
+	const script = `mknod fuse c 10 229 && chmod 666 fuse && mount --bind fuse /dev/fuse &&
+		exec setpriv --reuid 1234 --regid 1234 --clear-groups "$@"`
+	steady.Needs(t, steady.MountNamespace(), steady.Program("setpriv"))
+	return startOther(t, h, "unshare", "-m", "sh", "-c", script, "sh")
+}
+
 func (o *other) see(t testing.TB, script string) (e end) {
 	t.Helper()
 	if err := errors.Join(o.ask.Encode(script), o.get.Decode(&e)); err != nil {
@@ -96,10 +106,7 @@ func (o *other) see(t testing.TB, script string) (e end) {
 func TestAnOrdinaryUserHasViews(t *testing.T) {
 	t.Parallel()
 	local, far := newHome(t), newHome(t)
-	const asAnn = `mknod fuse c 10 229 && chmod 666 fuse && mount --bind fuse /dev/fuse &&
-		exec setpriv --reuid 1234 --regid 1234 --clear-groups "$@"`
-	steady.Needs(t, steady.MountNamespace(), steady.Program("setpriv"))
-	o := startOther(t, far, "unshare", "-m", "sh", "-c", asAnn, "sh")
+	o := startOtherAsAnn(t, far)
 	local.begin(t, "")
 	far.begin(t, "")
 	e := o.see(t, "id -u; cat /proc/self/uid_map")
@@ -171,5 +178,41 @@ func TestNothingIsLeftOfAKilledProcess(t *testing.T) {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil || strings.Contains(string(mounts), o.dir) {
 		t.Errorf("%v, mounted:\n%s", err, mounts)
+	}
+}
+
+// TestAProcessCanBeKilledWhileItObservesACommand kills the process that serves a view while it looks up the names that
+// its command uses. If one of its own threads waited for the view, that thread could not be killed, and would keep the
+// FUSE device open for good. Each round may miss that moment.
+func TestAProcessCanBeKilledWhileItObservesACommand(t *testing.T) {
+	steady.Needs(t, steady.Program("perl"))
+	for name, operation := range map[string]string{
+		"appends": `open F, ">>", "new$_"`,
+		"renames": `rename "missing$_", "new"`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHome(t)
+			h.begin(t, "")
+			for range 8 {
+				o := startOtherAsAnn(t, h)
+				if e := o.see(t, "true"); e.Needs != "" {
+					steady.Needs(t, steady.Facility("views for ordinary users", errors.New(e.Needs)))
+				}
+				// The command changes its title once the loop is under way.
+				title := fmt.Sprint("looping-", o.Process.Pid)
+				script := fmt.Sprintf(`perl -e 'for (1..1e9) { %s; $0 = "looping-" . %d if $_ == 20 }'`, operation, o.Process.Pid)
+				if err := o.ask.Encode(script); err != nil {
+					t.Fatal(err)
+				}
+				steady.Until(t, "the loop is under way", func() bool { return len(processesWith(t, title)) > 0 })
+				if err := o.Process.Kill(); err != nil {
+					t.Fatal(err)
+				}
+				steady.Until(t, "the threads of the killed process and its command have exited", func() bool {
+					threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", o.Process.Pid))
+					return len(threads) <= 1 && len(processesWith(t, title)) == 0
+				})
+			}
+		})
 	}
 }

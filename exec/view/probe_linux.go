@@ -13,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/exec/view/holder"
 )
 
 // errNoXattrs describes a file system such as tmpfs, which before Linux 6.6 has no extended attributes for ordinary users.
@@ -46,7 +47,7 @@ func Probe(dir string) error {
 	if syscall.Setxattr(at, v.xattrPrefix+"probe", nil, 0) == syscall.EOPNOTSUPP {
 		return fmt.Errorf(unfitDir, dir, errNoXattrs, errors.ErrUnsupported)
 	}
-	s, socket, err := newSeccompServer(seccompHandlers{onLock: func(Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
+	s, socket, err := newSeccompServer(seccompHandlers{openInRoot: holder.OpenInRoot, onLock: func(Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
 	if err != nil {
 		return err
 	}

@@ -3,14 +3,13 @@
 package view
 
 import (
+	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
@@ -29,7 +28,7 @@ type pinnedNames struct {
 	mu          sync.Mutex
 	count       int // includes the descriptors that are still being opened
 	isReleased  bool
-	descriptors []int
+	descriptors []*os.File
 }
 
 // pinName pins the name of a file that a thread of the command is opening. The thread holds locks in the overlay, so the
@@ -50,30 +49,26 @@ func (v *View) pinName(one *runningCommand, thread uint32, path string) {
 	pins.count++
 	pins.opening.Go(func() {
 		defer unix.Close(root)
-		fd, err := v.openNameFor(one, root, path)
+		file, err := v.openNameFor(one, root, path)
 		if err != nil {
 			one.appends.recordLook(path)
 			return
 		}
 		pins.mu.Lock()
 		defer pins.mu.Unlock()
-		pins.descriptors = append(pins.descriptors, fd)
+		pins.descriptors = append(pins.descriptors, file)
 	})
 }
 
-// openNameFor opens a name below the root of a command, on a thread that counts as one of that command's.
-func (v *View) openNameFor(one *runningCommand, root int, path string) (fd int, err error) {
-	err = proc.As(v.layerOwner, func() (err error) {
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		v.pinningThreads.Store(unix.Gettid(), one)
-		defer v.pinningThreads.Delete(unix.Gettid())
-		// The kernel ignores the last two flags. They keep package files from reporting a look.
-		const flags = unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC | unix.O_WRONLY | unix.O_APPEND
-		fd, err = unix.Openat(root, "."+one.mountPoint+path, flags, 0)
-		return err
+// openNameFor opens a name below the root of a command, on a thread of the mount holder that counts as one of that
+// command's.
+func (v *View) openNameFor(one *runningCommand, root int, path string) (*os.File, error) {
+	// The kernel ignores the last two flags. They keep package files from reporting a look.
+	const flags = unix.O_NOFOLLOW | unix.O_WRONLY | unix.O_APPEND
+	return v.holder.OpenAt(root, "."+one.mountPoint+path, flags, func(thread int) (done func()) {
+		v.pinningThreads.Store(thread, one)
+		return func() { v.pinningThreads.Delete(thread) }
 	})
-	return fd, err
 }
 
 // release closes the descriptors after the command has ended.
@@ -82,8 +77,8 @@ func (p *pinnedNames) release() {
 	p.isReleased = true
 	p.mu.Unlock()
 	p.opening.Wait()
-	for _, fd := range p.descriptors {
-		unix.Close(fd)
+	for _, file := range p.descriptors {
+		file.Close()
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/exec/view/holder"
 )
 
 // A runningCommand is a command in progress. The mount namespace of its processes identifies it.
@@ -60,7 +61,10 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if m != nil {
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
-	handlers, local := seccompHandlers{mountPoint: at, appends: a}, localDirsOf(ctx)
+	handlers, local := seccompHandlers{mountPoint: at, appends: a, openInRoot: v.holder.OpenInRoot}, localDirsOf(ctx)
+	if m == nil {
+		handlers.openInRoot = holder.OpenInRoot // an ordinary directory needs no detour, and all its opens are reported
+	}
 	watch := WatchLayer(ctx, a.upperDir)
 	checksRenames := v.xattrPrefix == userXattrPrefix && m != nil
 	if checksRenames || watch.BeforeRename != nil || watch.Renaming != nil || m == nil {
@@ -253,8 +257,10 @@ func (v *View) commandsOf(thread int) []*runningCommand {
 	if one, ok := v.pinningThreads.Load(thread); ok {
 		return []*runningCommand{one.(*runningCommand)}
 	}
-	if _, err := os.Stat("/proc/self/task/" + strconv.Itoa(thread)); err == nil {
-		return nil
+	for _, process := range []string{"self", strconv.Itoa(v.holder.PID)} {
+		if _, err := os.Stat("/proc/" + process + "/task/" + strconv.Itoa(thread)); err == nil {
+			return nil
+		}
 	}
 	for p, ok := readProcess(thread); ok; p, ok = readProcess(p.parent) {
 		if one := v.running[mountNamespaceOf(p.pid)]; one != nil {

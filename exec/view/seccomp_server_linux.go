@@ -21,11 +21,15 @@ type seccompHandlers struct {
 	mountPoint string // where the home node's files are mounted; "" if they are the root
 	// appends records the files that the command only appends to. Read it after shutdown.
 	appends        *appendTracker
+	openInRoot     pathOpener                 // opens the paths of system calls
 	onRename       func(string)               // called before a file is renamed; nil if the filter does not report renames
 	onLock         func(Lock)                 // called before a lock is taken
 	onOtherSyscall func(*seccompNotification) // called before any other intercepted system call
 	onHiddenThread func()                     // called if this process cannot tell which file the thread uses
 }
+
+// A pathOpener opens a path below the root directory of a command. See holder.Holder.OpenInRoot.
+type pathOpener func(root int, path string, flags int) (*os.File, error)
 
 // A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
 // a socket. A listener hangs up when the last process under its filter has exited.
@@ -125,8 +129,9 @@ type seccompNotification struct {
 	instruction uint64
 	args        [6]uint64
 
-	// isUnobservable follows the kernel's fields. It is set if the file that the call uses could not be determined.
-	isUnobservable bool
+	// The following fields are not the kernel's.
+	isUnobservable bool // the file that the call uses could not be determined
+	openInRoot     pathOpener
 }
 
 // noteFailure records an error in observing the call, unless it proves that the call has an invalid descriptor or address.
@@ -174,6 +179,7 @@ func (s *seccompServer) answerNext(listener int) bool {
 	if errno != 0 {
 		return errno == unix.EINTR || errno == unix.ENOENT // ENOENT means that the thread has been killed
 	}
+	n.openInRoot = s.openInRoot
 	s.handleSyscall(n)
 	if n.isUnobservable && n.isPending(listener) {
 		s.onHiddenThread()

@@ -50,7 +50,7 @@ type View struct {
 	nameRelay     *nameRelay         // nil unless the Home is a NameServer
 	checkArgument func(string) error // see ArgumentChecker; nil if all arguments are allowed
 
-	pinningThreads  sync.Map    // the *runningCommand for which a thread of this process pins a name, by thread ID
+	pinningThreads  sync.Map    // the *runningCommand for which a thread of the mount holder pins a name, by thread ID
 	hasPlaceholders atomic.Bool // a command has had a placeholder; until then, lookups need not search for one
 
 	driverMu sync.Mutex

@@ -8,6 +8,9 @@
 // fork and exec. Nothing is ever mounted in the machine's own namespace, and all mounts vanish with the last process
 // that uses them.
 //
+// The process also opens paths in the view for its parent, which serves the view and must never wait for it
+// (open_linux.go).
+//
 // The process is a second instance of the running program, so any program that imports this package can hold views.
 //
 // This package exists for filch itself, and is not recommended for other programs. Its exported names keep working.

@@ -75,6 +75,7 @@ type Holder struct {
 	socket        *os.File
 	socketMu      sync.RWMutex  // keeps Close from closing socket while a request is being sent
 	exited        chan struct{} // closed when the helper process has exited
+	opens         chan struct{} // holds one element for each open request in progress
 	closeOnce     sync.Once
 }
 
@@ -85,7 +86,7 @@ func Start(p *Plan) (*Holder, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Holder{socket: os.NewFile(uintptr(pair[0]), "holder"), exited: make(chan struct{})}
+	h := &Holder{socket: os.NewFile(uintptr(pair[0]), "holder"), exited: make(chan struct{}), opens: make(chan struct{}, maxConcurrentOpens)}
 	theirs := os.NewFile(uintptr(pair[1]), "socket")
 	defer theirs.Close()
 	c := &exec.Cmd{
@@ -204,22 +205,32 @@ func (h *Holder) requestNamespaces(question string) (namespaces []*os.File, err 
 	return append(namespaces, files...), nil
 }
 
-// request sends a request to the mount holder, along with a socket for the reply, and returns the descriptors in the
-// reply.
-func (h *Holder) request(question string) ([]*os.File, error) {
+// sendRequest sends a request to the mount holder, along with a socket for the reply and any further descriptors. It
+// returns the other end of that socket, which the caller closes.
+func (h *Holder) sendRequest(question string, fds ...int) (replySocket int, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, err
+		return -1, err
 	}
-	defer unix.Close(pair[0])
 	h.socketMu.RLock()
-	err = send(int(h.socket.Fd()), question, pair[1])
+	err = send(int(h.socket.Fd()), question, append([]int{pair[1]}, fds...)...)
 	h.socketMu.RUnlock()
 	unix.Close(pair[1])
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrGone, err)
+		unix.Close(pair[0])
+		return -1, fmt.Errorf("%w: %w", ErrGone, err)
 	}
-	text, files, err := receive(pair[0])
+	return pair[0], nil
+}
+
+// request sends a request to the mount holder, and returns the descriptors in the reply.
+func (h *Holder) request(question string) ([]*os.File, error) {
+	socket, err := h.sendRequest(question)
+	if err != nil {
+		return nil, err
+	}
+	defer unix.Close(socket)
+	text, files, err := receive(socket)
 	switch {
 	case err != nil:
 		return nil, err

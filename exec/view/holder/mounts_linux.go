@@ -65,11 +65,16 @@ func runHolder(args []string) int {
 	}
 	for {
 		question, files, err := receive(socket)
-		if err != nil || len(files) != 1 {
+		if err != nil || len(files) == 0 {
 			return 0
 		}
 		go func() {
 			defer files[0].Close()
+			if len(files) > 1 { // only a request to open a path comes with a directory
+				defer files[1].Close()
+				serveOpen(int(files[0].Fd()), question, int(files[1].Fd()))
+				return
+			}
 			var made []int
 			err := m.handleRequest(question, &made)
 			text := replyOK
