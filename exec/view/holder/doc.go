@@ -9,7 +9,8 @@
 // that uses them.
 //
 // The process also opens paths in the view for its parent, which serves the view and must never wait for it
-// (open_linux.go).
+// (open_linux.go). If the parent is killed while it updates the kernel's cache, the process aborts the FUSE connection
+// so that the parent can exit (abort_linux.go).
 //
 // The process is a second instance of the running program, so any program that imports this package can hold views.
 //

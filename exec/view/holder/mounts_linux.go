@@ -63,6 +63,9 @@ func runHolder(args []string) int {
 	for _, fd := range passed {
 		unix.Close(fd)
 	}
+	if isFUSE := args[1] == ""; isFUSE {
+		go abortWhenParentExits()
+	}
 	for {
 		question, files, err := receive(socket)
 		if err != nil || len(files) == 0 {

@@ -4,6 +4,7 @@ package holder
 
 import (
 	"errors"
+	"log"
 	"os"
 	"testing"
 
@@ -12,7 +13,12 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-func TestMain(m *testing.M) { os.Exit(steady.Tests(m).Run()) }
+func TestMain(m *testing.M) {
+	if os.Getenv(stuckServerVariable) != "" {
+		log.Fatal(serveAndGetStuck())
+	}
+	os.Exit(steady.Tests(m).Run())
+}
 
 // TestTheUpperLayerHasContents imitates a kernel that enables metacopy by default, with an option that comes first.
 func TestTheUpperLayerHasContents(t *testing.T) {
