@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -80,10 +79,8 @@ func TestOutOfMemory(t *testing.T) {
 		if !regexp.MustCompile(`(?m)^1\t.*\t0\t9\t\(head`).Match(text) || !regexp.MustCompile(`(?m)^2\t.*\t3\t0\texit 3$`).Match(text) {
 			t.Errorf("the log: %s", text)
 		}
-		// Either of the two concurrent commands may print a notice, so the order of the notices varies.
-		sortedErrs := strings.Join(slices.Sorted(strings.Lines(errs)), "")
-		const notices = `^filch: --cores is passed to commands, but not enforced: no cgroup: .*\nfilch: --mem is enforced by polling ten times a second: no cgroup: .*\n$`
-		switch said := regexp.MustCompile(notices).MatchString(sortedErrs); {
+		const notice = `(?s)^filch: --mem is enforced by polling ten times a second: no cgroup: .*\nfilch: --cores is passed to commands, but not enforced: no cgroup: [^\n]*\n$`
+		switch said := regexp.MustCompile(notice).MatchString(errs); {
 		case rights && strings.Contains(errs, "no cgroup"):
 			t.Log("no cgroups here: ", errs)
 		case said == rights:

@@ -60,8 +60,9 @@ type execution struct {
 	node             sessionDialer            // the node that schedules the commands; nil if there is none
 	unusableNodesErr *control.NotRunningError // describes local nodes that the run cannot use, or is nil
 
-	localLimitNotice      string   // printed when the first command starts on this machine
-	printedMachineNotices sync.Map // used by noteFromMachine
+	localLimitNotice      string     // printed when the first command starts on this machine
+	printedMachineNotices sync.Map   // used by noteFromMachine
+	machineNoticesMu      sync.Mutex // keeps the lines of a machine's notice in their order
 
 	haltMu sync.Mutex // guards halter
 	halter *parallel.Halter

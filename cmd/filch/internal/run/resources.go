@@ -64,6 +64,8 @@ func (x *execution) noteFromMachine(host, notice string) {
 	if notice == "" {
 		return
 	}
+	x.machineNoticesMu.Lock()
+	defer x.machineNoticesMu.Unlock()
 	for line := range strings.SplitSeq(notice, "\n") {
 		if host != joblogLocalHost {
 			line = "on " + host + ", " + line
