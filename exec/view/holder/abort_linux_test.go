@@ -1,4 +1,4 @@
-//go:build system
+//go:build system && (amd64 || arm64)
 
 package holder
 
