@@ -2,7 +2,8 @@
 GO ?= go
 FUZZTIME ?= 10m
 PREFIX ?= /usr/local
-BUILDFLAGS ?= -trimpath
+# Without -trimpath, "go test" reuses most of the packages that "make build" has compiled. "make dist" adds that flag.
+BUILDFLAGS ?=
 SEEDS ?= 10000
 ROUNDS ?= 50
 SEED ?= 1
