@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -184,7 +186,7 @@ func populate(dir string, files map[string]File) error {
 
 // survey returns the files in dir.
 func survey(dir string) (map[string]Entry, error) {
-	names, err := os.ReadDir(dir)
+	names, err := readDirAfterRemovals(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -203,4 +205,23 @@ func survey(dir string) (map[string]Entry, error) {
 		entries[name.Name()] = e
 	}
 	return entries, nil
+}
+
+// removalPoll is the pause between two listings of a directory in which a removal is pending.
+const removalPoll = 50 * time.Millisecond
+
+// readDirAfterRemovals lists dir once NFS has completed its removals. If any process is using a file that is removed,
+// as a node does while it examines or sends that file, the NFS client renames it to ".nfs" and a number, and removes it
+// in the background after the last use. A file that remains for stepPatience is listed, so a descriptor that a node has
+// leaked still fails the scenario.
+func readDirAfterRemovals(dir string) ([]fs.DirEntry, error) {
+	awaitsRemoval := func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), ".nfs") }
+	deadline := time.Now().Add(stepPatience)
+	for {
+		entries, err := os.ReadDir(dir)
+		if err != nil || !slices.ContainsFunc(entries, awaitsRemoval) || time.Now().After(deadline) {
+			return entries, err
+		}
+		time.Sleep(removalPoll)
+	}
 }
