@@ -183,37 +183,58 @@ func List[C interface{ Base() *Coder }, T any](c C, s *[]T, most, each int, elem
 	}
 }
 
-// U64 writes or reads an unsigned number.
-func (c *Coder) U64(v *uint64) { codeUnsigned(c, v, math.MaxUint64) }
-
-// U32 writes or reads an unsigned number.
-func (c *Coder) U32(v *uint32) { codeUnsigned(c, v, math.MaxUint32) }
-
-// U8 writes or reads an unsigned number.
-func (c *Coder) U8(v *uint8) { codeUnsigned(c, v, math.MaxUint8) }
-
-// codeUnsigned writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing,
-// because other goroutines may be reading it.
-func codeUnsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
-	if !c.Reading {
-		c.B = AppendUint(c.B, uint64(*v))
+// U64 writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing, because other
+// goroutines may be reading it.
+func (c *Coder) U64(v *uint64) {
+	if c.Reading {
+		*v = c.readUnsigned(math.MaxUint64)
 		return
 	}
-	if c.Err == nil && len(c.B) > 0 && c.B[0] <= 0x7f { // most numbers fit in one byte
-		*v, c.B = T(c.B[0]), c.B[1:]
+	c.B = AppendUint(c.B, *v)
+}
+
+// U32 writes or reads an unsigned number.
+func (c *Coder) U32(v *uint32) {
+	if c.Reading {
+		*v = uint32(c.readUnsigned(math.MaxUint32))
 		return
+	}
+	c.B = AppendUint(c.B, uint64(*v))
+}
+
+// U8 writes or reads an unsigned number.
+func (c *Coder) U8(v *uint8) {
+	if c.Reading {
+		*v = uint8(c.readUnsigned(math.MaxUint8))
+		return
+	}
+	c.B = AppendUint(c.B, uint64(*v))
+}
+
+// readUnsigned reads a number from 0 to most. Its callers do not share a generic function that takes their pointer,
+// because the compiler would then move the variables of other packages to the heap.
+func (c *Coder) readUnsigned(most uint64) uint64 {
+	if c.Err == nil && len(c.B) > 0 && c.B[0] <= 0x7f { // most numbers fit in one byte
+		n := uint64(c.B[0])
+		c.B = c.B[1:]
+		return n
 	}
 	k, body := c.readScalar(1<<Uint, "unsigned number")
 	n, _ := Number(k, body)
 	if n > most {
 		c.Failf("the number %d exceeds the limit of %d", n, most)
-		n = 0
+		return 0
 	}
-	*v = T(n)
+	return n
 }
 
 // I64 writes or reads a number.
-func (c *Coder) I64(v *int64) { Between(c, v, math.MinInt64, math.MaxInt64) }
+func (c *Coder) I64(v *int64) {
+	n := c.codeSigned(*v, math.MinInt64, math.MaxInt64)
+	if c.Reading {
+		*v = n
+	}
+}
 
 // I32 writes or reads a number.
 func (c *Coder) I32(v *int32) { Between(c, v, math.MinInt32, math.MaxInt32) }
@@ -226,7 +247,16 @@ func (c *Coder) Duration(v *time.Duration) { Between(c, v, math.MinInt64, math.M
 
 // Between writes or reads a number from lo to hi.
 func Between[T ~int | ~int8 | ~int32 | ~int64 | ~uint8](c *Coder, v *T, lo, hi int64) {
-	n, negative := int64(*v), *v < 0
+	n := c.codeSigned(int64(*v), lo, hi)
+	if c.Reading {
+		*v = T(n)
+	}
+}
+
+// codeSigned writes n, or reads a number and returns it. The number must be from lo to hi. After an error, the result
+// is 0.
+func (c *Coder) codeSigned(n, lo, hi int64) int64 {
+	negative := n < 0
 	if c.Reading {
 		k, body := c.readScalar(numberKinds, "number")
 		var bits uint64
@@ -236,14 +266,13 @@ func Between[T ~int | ~int8 | ~int32 | ~int64 | ~uint8](c *Coder, v *T, lo, hi i
 	if n < lo || n > hi || n < 0 && !negative {
 		c.Failf("a number is not between %d and %d", lo, hi)
 	}
-	switch {
-	case !c.Reading:
+	if !c.Reading {
 		c.B = AppendInt(c.B, n)
-	case c.Err != nil:
-		*v = 0
-	default:
-		*v = T(n)
 	}
+	if c.Err != nil {
+		return 0
+	}
+	return n
 }
 
 // Bool writes or reads a bool.

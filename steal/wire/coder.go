@@ -1,7 +1,9 @@
 package wire
 
 import (
+	"bytes"
 	"math"
+	"slices"
 
 	"github.com/filchsched/filch/exec/pack"
 	"github.com/filchsched/filch/exec/task"
@@ -15,6 +17,12 @@ type coder struct {
 	internedNames map[string]string // interned names; names are short and have few distinct values
 
 	recordFieldCount int // number of fields after the tag in the record being read
+
+	scratchByTag [tagLimit]any // see scratchFor
+	scratchJobs  []jobTerms    // the buffer of codeParts, which is empty between grants
+
+	lastLabels        []string // the labels of the last offer that was decoded
+	lastEncodedLabels []byte   // the encoding of lastLabels
 }
 
 // codeName encodes or decodes a short string. Unlike Text, it fails instead of truncating.
@@ -39,6 +47,21 @@ func (c *coder) intern(b []byte) string {
 	s := string(b)
 	c.internedNames[s] = s
 	return s
+}
+
+// codeLabels encodes or decodes the labels of an offer. A thief repeats them in every offer, so a list that has not
+// changed is copied instead of being decoded again.
+func (c *coder) codeLabels(labels *[]string) {
+	input := c.B
+	if c.Reading && c.Err == nil && len(c.lastLabels) > 0 && bytes.HasPrefix(input, c.lastEncodedLabels) {
+		*labels, c.B = slices.Clone(c.lastLabels), input[len(c.lastEncodedLabels):]
+		return
+	}
+	codeList(c, labels, maxLabels, 1, (*coder).codeName)
+	if c.Reading && c.Err == nil {
+		c.lastLabels = append(c.lastLabels[:0], *labels...)
+		c.lastEncodedLabels = append(c.lastEncodedLabels[:0], input[:len(input)-len(c.B)]...)
+	}
 }
 
 func (c *coder) codeTaskKind(k *task.Kind) { c.codeName((*string)(k)) }

@@ -40,6 +40,7 @@ const (
 	tagFetch
 	tagMissing
 	tagChunk
+	tagLimit // greater than every tag
 )
 
 // A recordCodec encodes and decodes the messages or records of one type.
@@ -70,33 +71,47 @@ func weightField[T any](of func(*T) *core.Weight) optionalField[T] {
 // fields that follow them.
 func newRecordCodec[T any](tag uint64, fields int, code func(*coder, *T), more ...optionalField[T]) recordCodec {
 	return recordCodec{tag, reflect.TypeFor[T](), func(c *coder, v any) any {
-		var m T
+		m := scratchFor[T](c, tag)
 		later := 0
 		if !c.Reading {
-			m = v.(T)
+			*m = v.(T)
 			for k, f := range more {
-				if f.isSet(&m) {
+				if f.isSet(m) {
 					later = k + 1
 				}
 			}
 		}
 		later = c.beginFields(tag, fields, later)
-		code(c, &m)
+		code(c, m)
 		for _, f := range more[:min(later, len(more))] {
-			f.code(c, &m)
+			f.code(c, m)
 		}
 		c.Close(later - len(more))
+		var decoded any
 		if c.Reading {
-			inferCause(&m)
-			return m
+			inferCause(m)
+			decoded = *m
 		}
-		return nil
+		var zero T
+		*m = zero
+		return decoded
 	}}
+}
+
+// scratchFor returns the coder's variable for a record with the given tag, which saves an allocation for each record.
+// The variable is zero, and the caller must reset it after use.
+func scratchFor[T any](c *coder, tag uint64) *T {
+	m, ok := c.scratchByTag[tag].(*T)
+	if !ok {
+		m = new(T)
+		c.scratchByTag[tag] = m
+	}
+	return m
 }
 
 // codecByTag and codecByType hold the codecs of all messages and records.
 var (
-	codecByTag  = make(map[uint64]*recordCodec)
+	codecByTag  [tagLimit]*recordCodec
 	codecByType = make(map[reflect.Type]*recordCodec)
 )
 
@@ -172,7 +187,7 @@ func (c *coder) codeOffer(m *core.Offer) {
 	c.Duration(&m.Time)
 	c.I64(&m.Memory)
 	codeList(c, &m.Kinds, maxLabels, 1, (*coder).codeTaskKind)
-	codeList(c, &m.Labels, maxLabels, 1, (*coder).codeName)
+	c.codeLabels(&m.Labels)
 	codeList(c, &m.Functions, maxFunctionHashes, 1, (*coder).U32)
 	c.Duration(&m.Waiting)
 }

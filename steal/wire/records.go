@@ -183,12 +183,37 @@ func NewEncoder() *Encoder { return new(Encoder) }
 // Append appends the record r, preceded by its length, to b and returns the result. If r cannot be encoded or is longer
 // than most bytes, Append returns b unchanged and an error.
 func (e *Encoder) Append(b []byte, r Record, most int) ([]byte, error) {
+	if f, isFrame := r.(Frame); isFrame {
+		return e.appendFrame(b, &f, most)
+	}
 	c := &e.coder
-	at := len(b)
+	c.beginWrite(b)
+	if k := c.codecFor(r); k != nil {
+		k.code(c, r)
+	}
+	return c.endWrite(len(b), most)
+}
+
+// appendFrame is like Append, but does not allocate a Record for the frame.
+func (e *Encoder) appendFrame(b []byte, f *Frame, most int) ([]byte, error) {
+	c := &e.coder
+	c.beginWrite(b)
+	if k := c.codecFor(f.Msg); k != nil {
+		c.writeFrame(k, f)
+	}
+	return c.endWrite(len(b), most)
+}
+
+// beginWrite prepares c to append a record to b, and leaves room for the record's length.
+func (c *coder) beginWrite(b []byte) {
 	c.Write(append(b, 0, 0, 0, 0))
 	c.seenPeers = c.seenPeers[:0]
-	c.writeRecord(r)
-	b, c.B = c.B, nil
+}
+
+// endWrite completes the record that begins at the given offset, and returns the result of Encoder.Append.
+func (c *coder) endWrite(at, most int) ([]byte, error) {
+	b := c.B
+	c.B = nil
 	size := len(b) - at - lengthPrefixSize
 	if c.Err != nil {
 		return b[:at], fmt.Errorf("wire: %w", c.Err)
@@ -200,27 +225,25 @@ func (e *Encoder) Append(b []byte, r Record, most int) ([]byte, error) {
 	return b, nil
 }
 
-func (c *coder) writeRecord(r Record) {
-	f, framed := r.(Frame)
-	v := any(r)
-	if framed {
-		v = f.Msg
-	}
+// codecFor returns the codec of a message or record. If there is none, it sets c.Err and returns nil.
+func (c *coder) codecFor(v any) *recordCodec {
 	k := codecByType[reflect.TypeOf(v)]
 	if k == nil {
 		c.Failf("no encoding for %T", v)
-		return
 	}
+	return k
+}
+
+// writeFrame encodes a frame whose message has the codec k.
+func (c *coder) writeFrame(k *recordCodec, f *Frame) {
 	extra := 0
 	if f.Arrived != (Arrival{}) {
 		extra = arrivalFieldCount
 	}
-	if framed {
-		c.Open(frameFieldCount + extra)
-		c.U64(&k.tag)
-		c.codeFrame(&f)
-	}
-	k.code(c, v)
+	c.Open(frameFieldCount + extra)
+	c.U64(&k.tag)
+	c.codeFrame(f)
+	k.code(c, f.Msg)
 	if extra > 0 {
 		c.codeArrival(&f.Arrived)
 	}
@@ -269,11 +292,11 @@ func (c *coder) readRecord() Record {
 	c.recordFieldCount = 1 + c.Open(2)
 	var tag uint64
 	c.U64(&tag)
-	k := codecByTag[tag]
-	if k == nil {
+	if tag >= tagLimit || codecByTag[tag] == nil {
 		c.Failf("a record of unknown kind %d", tag)
 		return nil
 	}
+	k := codecByTag[tag]
 	if tag >= tagHeader {
 		r, _ := k.code(c, nil).(Record)
 		return r

@@ -14,8 +14,8 @@ import (
 func (e *Encoder) AppendSplit(b []byte, f Frame, next func() uint64) ([]byte, error) {
 	at := len(b)
 	f.Seq = next()
-	b, err := e.Append(b, f, MaxControl)
-	if long := (*TooLong)(nil); !errors.As(err, &long) {
+	b, err := e.appendFrame(b, &f, MaxControl)
+	if _, isTooLong := errors.AsType[*TooLong](err); !isTooLong {
 		return b, err
 	}
 	var records []Frame
@@ -45,7 +45,7 @@ func (e *Encoder) splitFrame(f Frame, out *[]Frame) error {
 		*out = append(*out, f)
 		return nil
 	}
-	if long := (*TooLong)(nil); !errors.As(err, &long) {
+	if _, isTooLong := errors.AsType[*TooLong](err); !isTooLong {
 		return err
 	}
 	first, second := halveMessage(f.Msg)

@@ -317,12 +317,15 @@ func equalDirs(a, b *core.Dir) bool { return a == b || a != nil && b != nil && *
 func (c *coder) codeParts(parts *[]core.Part) {
 	var jobs []jobTerms
 	if !c.Reading {
+		jobs = c.scratchJobs[:0]
 		for k := range *parts {
 			p := &(*parts)[k]
 			if !slices.ContainsFunc(jobs, func(j jobTerms) bool { return j.matchesPart(p) }) {
 				jobs = append(jobs, jobTerms{p.Job, p.Terms})
 			}
 		}
+		c.scratchJobs = jobs
+		defer clear(jobs)
 	}
 	codeList(c, &jobs, maxPartsPerGrant, minJobTermsSize, (*coder).codeJobTerms)
 	codeList(c, parts, maxPartsPerGrant, minPartSize-minPieceSize, func(c *coder, p *core.Part) {
