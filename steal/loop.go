@@ -194,8 +194,8 @@ func (l *loop) handleMail(m *mail, k int) {
 	case m.extend.N > 0:
 		l.step(m.extend)
 	default:
-		if r, ok := m.event.(core.Received); ok {
-			l.receiveFrame(r)
+		if _, ok := m.event.(core.Received); ok {
+			l.receiveFrame(m.event)
 		} else {
 			l.step(m.event)
 		}
@@ -290,28 +290,31 @@ func (l *loop) checkIfPeerExited(peer core.PeerID) {
 }
 
 // receiveFrame passes a frame to the core, and does the driver's bookkeeping for grants and recorded outcomes.
-func (l *loop) receiveFrame(r core.Received) {
+// The event must be a core.Received. It is passed on as an interface value, which saves an allocation for each frame.
+func (l *loop) receiveFrame(ev core.Event) {
+	r := ev.(core.Received)
 	if r.Frame.Data { // number these frames on arrival: a stream never loses or repeats, but two streams have no common order
 		l.lastDataFrameSeq++
 		r.Frame.Seq = l.lastDataFrameSeq
+		ev = r
 	}
 	switch m := r.Frame.Msg.(type) {
 	case core.Grant:
 		if !r.Up {
 			m.Parts = withoutForeignJobs(l.Driver, r.From, m.Parts, func(p core.Part) core.JobID { return p.Job }) // the core refuses those
 			l.recordOrigins(r.From, &m)
-			l.step(r)
+			l.step(ev)
 			l.prefetchDescriptions(r.From, &m)
 			return
 		}
 	case core.Recorded:
 		if !r.Up {
-			l.step(r)
+			l.step(ev)
 			l.releaseAckedPieces(withoutForeignJobs(l.Driver, r.From, m.Pieces, func(p core.Piece) core.JobID { return p.Job }))
 			return
 		}
 	}
-	l.step(r)
+	l.step(ev)
 }
 
 // afterDelay calls do on the loop after the given delay, unless the driver shuts down first.

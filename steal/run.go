@@ -35,10 +35,11 @@ func (l *loop) startRun(e core.Run) {
 		l.startLocalJobPiece(e)
 		return
 	}
-	w := &waitingRun{Run: e, from: l.grantorOf(e.Piece)}
-	if l.tryStartRun(w) {
+	run := waitingRun{Run: e, from: l.grantorOf(e.Piece)}
+	if l.tryStartRun(&run) {
 		return
 	}
+	w := new(run) // only a piece that has to wait is allocated
 	l.waitingRuns = append(l.waitingRuns, w)
 	if e.Terms.Kind == task.KindFunc && !e.Terms.Child && e.Terms.InBytes > maxInlineBodyBytes {
 		w.lendsCores = true

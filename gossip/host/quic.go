@@ -323,14 +323,10 @@ func (s quicStream) ResetWithError(code network.StreamErrorCode) error {
 // streamError gives errors of streams and connections the types that callers of libp2p
 // expect.
 func streamError(err error) error {
-	var s *quic.StreamError
-	var c *quic.ApplicationError
-	switch {
-	case err == nil:
-		return nil
-	case errors.As(err, &s):
+	if s, ok := errors.AsType[*quic.StreamError](err); ok {
 		return &network.StreamError{ErrorCode: network.StreamErrorCode(clampToUint32(uint64(s.ErrorCode))), Remote: s.Remote, TransportError: s}
-	case errors.As(err, &c):
+	}
+	if c, ok := errors.AsType[*quic.ApplicationError](err); ok {
 		return &network.ConnError{ErrorCode: network.ConnErrorCode(clampToUint32(uint64(c.ErrorCode))), Remote: c.Remote, TransportError: c}
 	}
 	return err

@@ -18,6 +18,7 @@ const pageLen = 16
 type Map[V any] struct {
 	pages    map[uint64]*page[V] // by page number; no page is empty
 	lastUsed *page[V]            // nil, or one of pages
+	spare    *page[V]            // nil, or an empty page for reuse; a job of one call at a time empties a page with each call
 	count    int
 }
 
@@ -55,7 +56,11 @@ func (m *Map[V]) Put(i uint64, value V) {
 		if m.pages == nil {
 			m.pages = make(map[uint64]*page[V])
 		}
-		p = &page[V]{number: i / pageLen}
+		p, m.spare = m.spare, nil
+		if p == nil {
+			p = new(page[V])
+		}
+		p.number = i / pageLen
 		m.pages[p.number], m.lastUsed = p, p
 	}
 	if p.present&bit == 0 {
@@ -76,7 +81,7 @@ func (m *Map[V]) Delete(i uint64) (value V, ok bool) {
 	m.count--
 	if p.present == 0 {
 		delete(m.pages, p.number)
-		m.lastUsed = nil
+		m.lastUsed, m.spare = nil, p
 	}
 	return value, true
 }

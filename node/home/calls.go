@@ -402,15 +402,16 @@ type dueCallback struct {
 }
 
 func (c *Calls) handleCommit(m core.Commit, outputs []steal.Output) func() {
-	if len(outputs) > 0 {
-		return func() { // outputs may have to be read from a disk
-			if f := c.settle(m, outputs); f != nil {
-				f()
-			}
-			steal.CloseAll(outputs)
-		}
+	if len(outputs) == 0 {
+		return c.settle(m, nil)
 	}
-	return c.settle(m, nil)
+	commit := m     // only this copy is moved to the heap
+	return func() { // outputs may have to be read from a disk
+		if f := c.settle(commit, outputs); f != nil {
+			f()
+		}
+		steal.CloseAll(outputs)
+	}
 }
 
 // settle delivers the outcomes of a commit to waiting callers and to the calls that use Go values (Live). It returns a

@@ -125,21 +125,9 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort()}
 		s.canRunLocally = t.Gang == 0 && j.canMove() && c.jobExclusionReason(j) == cause.None && c.machine.NeedsOnlyCores(&j.terms)
 		count(&s, min(j.QueuedCount(), spare))
-		most := len(list) + proto.MaxPartsPerGrant
-		for r := range j.queuedSpansFor(p) {
-			for spare < j.QueuedCount() && r.Len() > 0 && j.failures.needsHome(r.Lo) {
-				r.Lo++ // such a task must not take the place of one that peers may run
-			}
-			if r.Len() == 0 {
-				continue
-			}
-			s.span, s.missingBytes, s.filesElsewhere = Span{Lo: r.Lo, Hi: r.Lo + min(r.Len(), spare)}, r.MissingBytes, r.FilesElsewhere
-			s.nearness = r.Nearness
-			spare -= s.span.Len()
-			if list = append(list, s); spare == 0 || len(list) == most {
-				break
-			}
-		}
+		queued := sourceCollector{list: list, source: s, spareTasks: spare, maxLen: len(list) + proto.MaxPartsPerGrant}
+		j.queuedSpansFor(p)(queued.add)
+		list = queued.list
 	}
 	for u := range c.grantors {
 		for h := range u.heldJobs {
@@ -158,6 +146,31 @@ func (c *Core) surplusInOrderFor(p PeerID) (list []taskSource, sum, stays time.D
 		}
 	}
 	return list, sum, stays
+}
+
+// A sourceCollector lists the queued tasks of one job for surplusInOrderFor. The job's iterator moves every variable that
+// a loop body uses to the heap, so these variables are kept together.
+type sourceCollector struct {
+	list       []taskSource
+	source     taskSource // the fields that all entries of the job share
+	spareTasks uint64     // the number of tasks that may still be listed
+	maxLen     int        // the limit on the length of list
+}
+
+// add appends an entry for some queued tasks, and reports whether more entries may follow.
+func (c *sourceCollector) add(r locality.QueuedSpan) bool {
+	s, j := c.source, c.source.job
+	for c.spareTasks < j.QueuedCount() && r.Len() > 0 && j.failures.needsHome(r.Lo) {
+		r.Lo++ // such a task must not take the place of one that peers may run
+	}
+	if r.Len() == 0 {
+		return true
+	}
+	s.span = Span{Lo: r.Lo, Hi: r.Lo + min(r.Len(), c.spareTasks)}
+	s.missingBytes, s.filesElsewhere, s.nearness = r.MissingBytes, r.FilesElsewhere, r.Nearness
+	c.spareTasks -= s.span.Len()
+	c.list = append(c.list, s)
+	return c.spareTasks > 0 && len(c.list) < c.maxLen
 }
 
 // hasWaitingTasks reports whether this node has unstarted tasks of a job, as its home node or as a holder.

@@ -111,24 +111,36 @@ func (x *Tally) Start(r steal.Run, end func(steal.End)) {
 	running := x.recordStart(&r)
 	x.mu.Unlock()
 	x.onChange()
+	started := startedPiece{kind: kind, name: r.Terms.Name, header: r.Header, from: r.From, depth: r.Depth, taskCount: n, running: running}
 	x.Executor.Start(r, func(e steal.End) {
 		x.busyCores.Add(-cores)
 		if kind == task.KindFunc {
 			x.functionCores.Add(-cores)
 		}
-		x.countEnd(&r, &e, running)
+		x.countEnd(started, &e)
 		end(e)
 		x.onChange()
 	})
 }
 
-// countEnd records the end of a piece. e may cover fewer tasks than r started.
-func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
-	kind := r.Terms.Kind
+// A startedPiece holds the few fields of a steal.Run that countEnd needs.
+type startedPiece struct {
+	kind      task.Kind
+	name      string
+	header    []byte
+	from      core.PeerID
+	depth     uint8
+	taskCount int64
+	running   *history.Running
+}
+
+// countEnd records the end of a piece. e may cover fewer tasks than were started.
+func (x *Tally) countEnd(started startedPiece, e *steal.End) {
+	kind := started.kind
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.recordEnd(running, e)
-	x.runningByKind[kind] -= int64(r.Piece.Len())
+	x.recordEnd(started.running, e)
+	x.runningByKind[kind] -= started.taskCount
 	n, failed := e.Piece.Len(), uint64(len(e.Exceptions))
 	if e.State == task.Failed {
 		failed = n
@@ -140,24 +152,25 @@ func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
 	x.endCounts[EndKey{kind, task.Failed}] += failed
 	x.endCounts[EndKey{kind, task.Done}] += n - failed
 	if home := e.Piece.Job.Home; home != x.self {
-		t := x.touchStolenTotals(Source{home, r.From})
+		t := x.touchStolenTotals(Source{home, started.from})
 		t.Tasks += n
 		t.Failed += failed
 		t.Ran += e.Ran
-		t.Direct = r.Depth <= 1 || session.IsRun(home) && r.Depth == 2
-		if t.Runs = r.Terms.Name; t.lastJob != e.Piece.Job {
-			t.lastJob, t.Job = e.Piece.Job, jobName(r)
+		t.Direct = started.depth <= 1 || session.IsRun(home) && started.depth == 2
+		t.Runs = started.name
+		if t.lastJob != e.Piece.Job {
+			t.lastJob, t.Job = e.Piece.Job, started.jobName()
 		}
 	}
 }
 
-// jobName returns the name of the job of r, or "" if its header has none. Decoding the header is costly, so the caller
+// jobName returns the name of the piece's job, or "" if its header has none. Decoding the header is costly, so the caller
 // does this only when the job changes.
-func jobName(r *steal.Run) string {
-	if r.Terms.Kind != task.KindProc {
+func (p startedPiece) jobName() string {
+	if p.kind != task.KindProc {
 		return ""
 	}
-	h, err := command.DecodeHeader(r.Header)
+	h, err := command.DecodeHeader(p.header)
 	if err != nil {
 		return ""
 	}

@@ -16,9 +16,10 @@ func TestHomesTakenAreBounded(t *testing.T) {
 	x := NewTally("self", nil, func() {})
 	end := func(home core.PeerID) {
 		r := &steal.Run{Run: core.Run{Terms: core.Terms{Kind: task.KindProc}, From: "peer"}}
-		x.countEnd(r, &steal.End{Finished: core.Finished{
+		started := startedPiece{kind: r.Terms.Kind, from: r.From, running: x.recordStart(r)}
+		x.countEnd(started, &steal.End{Finished: core.Finished{
 			Piece: core.Piece{Job: core.JobID{Home: home, Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}, State: task.Done, Ran: time.Second,
-		}}, x.recordStart(r))
+		}})
 	}
 	const runs = 5 * maxStealSources
 	for k := range runs {

@@ -67,7 +67,7 @@ func (d *Downlink) removeHolds(id proto.JobID, s proto.Span, match func(*Hold) b
 	for k := from; k < to; k++ {
 		h := l[k]
 		both, meets := h.Intersect(s)
-		if !meets || !match(&h) {
+		if !meets || !match(&l[k]) {
 			left = append(left, h)
 			continue
 		}

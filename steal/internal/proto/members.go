@@ -3,6 +3,7 @@ package proto
 import (
 	"cmp"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -122,11 +123,12 @@ func (n *Cluster) rebuildGroups(self PeerID) {
 
 // Find looks up a member by its ID.
 func (n *Cluster) Find(p PeerID) (m Member, known bool) {
-	k, known := slices.BinarySearchFunc(n.Members, p, func(m Member, p PeerID) int { return strings.Compare(string(m.Peer), string(p)) })
-	if known {
-		m = n.Members[k]
+	// slices.BinarySearchFunc would copy a Member for each comparison.
+	k := sort.Search(len(n.Members), func(k int) bool { return n.Members[k].Peer >= p })
+	if k == len(n.Members) || n.Members[k].Peer != p {
+		return Member{}, false
 	}
-	return m, known
+	return n.Members[k], true
 }
 
 // LevelOf returns the distance of a peer. An unknown peer counts as being as far as the farthest member.
