@@ -104,7 +104,7 @@
 // run there. The home therefore refuses files and locks that are in use (folder/inuse.go), checks cached files at each
 // start (sandbox/edits.go), and validates a command's premises before it commits the changes (folder/validate.go).
 // After a conflict, the attempt is discarded and the command runs at home. Only one command can create a directory
-// (folder/claims.go).
+// (folder/claims.go), and the home holds a command's locks for as long as the command does (folder/holds.go).
 //
 // An edit to a file that the command has only read is not a conflict, because a long build might then never finish on a
 // peer. Instead, the results are dated before the edit.

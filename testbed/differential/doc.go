@@ -36,6 +36,9 @@
 // their locks. Such histories are counted separately as [Reordered]. In return, Judge requires that a result which was
 // built from an outdated source is older than that source, so that make builds it again.
 //
+// The home node holds the locks of remote attempts, also of those that it later discards. A program may therefore find a
+// lock taken while another command that uses it has a remote attempt.
+//
 // # The share of remote commands
 //
 // The test also counts how many commands without a conflict finish remotely at their first attempt. A command is without

@@ -140,15 +140,43 @@ func newSearch(h *History, split func([]Event) [][]Event) *search {
 	s := &search{history: h, visited: make(map[string]bool), deepest: -1}
 	for i := range h.Runs {
 		run := &h.Runs[i]
+		all := slices.DeleteFunc(slices.Clone(run.final().Events), func(e Event) bool { return h.isRefusedForRemoteAttempt(i, e) })
 		if !run.final().Remote {
-			s.threads = append(s.threads, thread{events: run.final().Events})
+			s.threads = append(s.threads, thread{events: all})
 			continue
 		}
-		for _, events := range split(run.final().Events) {
+		for _, events := range split(all) {
 			s.threads = append(s.threads, thread{events, run})
 		}
 	}
 	return s
+}
+
+// isRefusedForRemoteAttempt reports whether an event of a program has found a lock taken that the home node may have held
+// for a remote attempt of another program. It does so from the attempt's request until its results have been dealt with,
+// even if they are then discarded.
+func (h *History) isRefusedForRemoteAttempt(program int, e Event) bool {
+	if e.Op.Kind != TryLock || e.Result.Err != errLocked {
+		return false
+	}
+	isSameLock := func(op Op) bool { return (op.Kind == Lock || op.Kind == TryLock) && op.Name == e.Op.Name }
+	hasBegunRemotely := func(a Attempt) bool { return a.Remote && a.Started < e.At }
+	for i, run := range h.Runs {
+		mayHold := slices.ContainsFunc(h.Scenario.Programs[i], isSameLock) && slices.ContainsFunc(run.Attempts, hasBegunRemotely)
+		if i != program && mayHold && h.requestedAfter(program, e) < run.Reported {
+			return true
+		}
+	}
+	return false
+}
+
+// requestedAfter returns a moment before a program began the operation of e, which is recorded only when it has ended.
+func (h *History) requestedAfter(program int, e Event) int {
+	attempt := h.Runs[program].final()
+	if i := slices.Index(attempt.Events, e); i > 0 {
+		return attempt.Events[i-1].At
+	}
+	return attempt.Started
 }
 
 func (s *search) succeeds() bool {

@@ -73,6 +73,10 @@ type commit struct {
 
 	claims claims // set by validate
 
+	// adoptHolds sets these fields.
+	settledLocks map[string]bool // the locks that need no check, because this process has held them for the command
+	hasKeptLocks bool            // no hold that the results rely on has lapsed
+
 	// keepsExisting is set if a premise no longer holds, so that no existing file may be replaced.
 	keepsExisting bool
 }
@@ -96,6 +100,15 @@ func (f *Folder) Commit(results func() io.Reader, policy Policy) (Taken, error) 
 	}
 	defer c.releaseLocks()
 	defer c.endClaims()
+	c.adoptHolds()
+	taken, err := c.run()
+	c.endHolds(err == nil)
+	return taken, err
+}
+
+// run carries out the steps of Commit after the first.
+func (c *commit) run() (Taken, error) {
+	f, policy := c.folder, c.policy
 	isSnapshot := f.servedSnapshot() != nil
 	if c.premises.Rejection != "" || c.premises.Refused != "" {
 		return c.refuse(c.premises.Refused)

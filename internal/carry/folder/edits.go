@@ -43,6 +43,12 @@ func (f *Folder) answerLockOrEditQuery(l *wire.MachineQuery) (s wire.QueryReply,
 		s = f.answerReserve(l)
 	case wire.QueryRenew:
 		s = f.answerRenew(l)
+	case wire.QueryHoldFile, wire.QueryHoldName:
+		s.Hold = f.answerHold(l)
+	case wire.QueryUpdateHolds:
+		s.Paths = f.answerUpdateHolds(l)
+	case wire.QueryEndHolds:
+		EndHolds(string(l.Request))
 	case wire.QueryEdits:
 		s = f.answerEdits(l)
 	default:

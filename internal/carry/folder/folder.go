@@ -140,6 +140,7 @@ func (f *Folder) Since(at time.Time) {
 // Close releases the Folder's resources.
 func (f *Folder) Close() error {
 	f.isClosed.Store(true)
+	holds.end(func(h *hold) bool { return h.owner == f })
 	f.forgetStaging()
 	f.locator.close()
 	if f.machineRoot == nil {

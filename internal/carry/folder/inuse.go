@@ -31,11 +31,19 @@ func (f *Folder) openIfNotInUse(e *view.Entry) (*os.File, error) {
 	if wholeMachine {
 		isCache = f.machine.IsInstalled(e.Path) || f.machine.IsCache(e.Path)
 	}
-	if mustRefuseIfInUse(e) && !isCache && machine.InUse(file) {
+	if mustRefuseIfInUse(e) && !isCache && isUsedAtHome(file) {
 		file.Close()
 		return nil, wire.ErrInUse
 	}
 	return file, nil
+}
+
+// isUsedAtHome is like machine.InUse, but ignores the lock that this process holds for a remote command.
+func isUsedAtHome(file *os.File) bool {
+	if holds.isHeld(file) {
+		return machine.HasWriter(file)
+	}
+	return machine.InUse(file)
 }
 
 // WhenInUse sets a function that is called when a command has to run at home because it needs a file that is in use.

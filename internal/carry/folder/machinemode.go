@@ -49,6 +49,7 @@ func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	}
 	var above []string
 	if l.Kind == wire.QueryChanged {
+		EndHolds(string(l.Request))
 		above = f.workDirChain()
 	}
 	s, err := answerMachineQuery(f.machine, &l)

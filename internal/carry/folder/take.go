@@ -70,6 +70,7 @@ func (f *Folder) Take(changes io.Reader, policy Policy) (Taken, error) {
 	t, err := f.deliver(changes, &delivery{policy: policy, mode: writeStored})
 	if err == nil {
 		f.issueQueuedReceipt(policy.Name, &t)
+		f.endQueuedHolds(policy.Name)
 	}
 	return t, err
 }

@@ -119,7 +119,7 @@ func (f *Folder) forgetStaging() {
 	}
 }
 
-// removeAbandonedTempFiles deletes the temporary files that killed processes of this user have left behind.
+// removeAbandonedTempFiles deletes the temporary files and placeholders that killed processes of this user have left behind.
 func removeAbandonedTempFiles() {
 	records := stagingRecordDir()
 	entries, _ := os.ReadDir(records)
@@ -128,13 +128,22 @@ func removeAbandonedTempFiles() {
 			continue
 		}
 		record := filepath.Join(records, e.Name())
-		text, _ := os.ReadFile(record)
-		for dir := range strings.SplitSeq(string(text), "\x00") {
-			if root, err := os.OpenRoot(dir); err == nil {
-				removeStaleTempFiles(root)
-				root.Close()
-			}
+		if e.Type() == os.ModeSymlink {
+			removeAbandonedPlaceholder(record)
+		} else {
+			sweepRecordedDirs(record)
 		}
 		_ = os.Remove(record)
+	}
+}
+
+// sweepRecordedDirs deletes the stale temporary files in the directories that a record lists.
+func sweepRecordedDirs(record string) {
+	text, _ := os.ReadFile(record)
+	for dir := range strings.SplitSeq(string(text), "\x00") {
+		if root, err := os.OpenRoot(dir); err == nil {
+			removeStaleTempFiles(root)
+			root.Close()
+		}
 	}
 }

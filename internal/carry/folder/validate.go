@@ -50,6 +50,9 @@ func (c *commit) validate() error {
 		return f.conflictAt(p.Outdated, p.Machine, wire.ReasonOtherTask)
 	}
 	for i := 0; i < len(locks) && !p.ReadOnly; i++ {
+		if c.settledLocks[locks[i].Path] {
+			continue
+		}
 		file, conflict := f.tryLock(locks[i], p.Machine)
 		if conflict != nil {
 			return conflict
@@ -65,7 +68,7 @@ func (c *commit) validate() error {
 		absent = nil
 	}
 	for _, name := range absent {
-		if root, at, ok := f.homePathIfMayConflict(name, p.Machine); ok {
+		if root, at, ok := f.homePathIfMayConflict(name, p.Machine); ok && !c.settledLocks[name] {
 			if err := checkAbsent(root, at); err != nil {
 				return f.conflictAt(name, p.Machine, err.Error())
 			}
@@ -80,9 +83,11 @@ func (c *commit) validate() error {
 		}
 	}
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
-	// appended. The two checks below may thus raise false alarms, but a doubt counts as a conflict.
+	// appended. The two checks below may thus raise false alarms, but a doubt counts as a conflict. A command that cannot
+	// restart does not fail for them if its locks have kept out every process that respects them.
+	wasCurrent := p.HasConnected && p.Claims.SawCurrentFiles && c.hasKeptLocks
 	isLockFile := func(l view.Lock) bool { return f.isLockFile(l.Path, p.Machine) }
-	if p.Guarded || slices.ContainsFunc(p.Locks, isLockFile) {
+	if !wasCurrent && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
 		if err := c.checkReadsUnderLock(p); err != nil {
 			return err
 		}
@@ -90,7 +95,7 @@ func (c *commit) validate() error {
 	for i := range p.Files {
 		seen := &p.Files[i]
 		root, at, ok := f.homePathIfMayConflict(seen.Path, p.Machine)
-		if !ok {
+		if !ok || seen.AppendedUnderLock && wasCurrent {
 			continue
 		}
 		// Differences in size or time are left to checkConflicts, after which the command's version can be saved.

@@ -14,6 +14,14 @@ import (
 // detected only by their locks.
 func InUse(f *os.File) bool { return isInUse(int(f.Fd())) }
 
+// HasWriter is like InUse, but ignores locks.
+func HasWriter(f *os.File) bool { return hasWriter(int(f.Fd())) }
+
+// IsOpenElsewhere reports whether another process may have a file open.
+func IsOpenElsewhere(f *os.File) bool {
+	return new(openfiles.Table).AccessTo(int(f.Fd())) != openfiles.Unused
+}
+
 // openFiles holds the files that other processes are using, for file systems without leases.
 var openFiles openfiles.Table
 
@@ -23,6 +31,10 @@ func isInUse(fd int) bool {
 		return true
 	}
 	_ = unix.Flock(fd, unix.LOCK_UN)
+	return hasWriter(fd)
+}
+
+func hasWriter(fd int) bool {
 	var fs unix.Statfs_t
 	// NFS refuses file leases for other reasons than a writer.
 	if unix.Fstatfs(fd, &fs) != nil || !fstype.IsLocal(fs.Type) {

@@ -127,6 +127,12 @@ func (*Machine) Edited(uint64, time.Time) (map[string]tree.Entry, error) {
 // InUse returns false, because this system cannot detect writers.
 func InUse(*os.File) bool { return false }
 
+// HasWriter returns false, as InUse does.
+func HasWriter(*os.File) bool { return false }
+
+// IsOpenElsewhere returns true, because this system cannot rule that out.
+func IsOpenElsewhere(*os.File) bool { return true }
+
 // Advise returns nil.
 func (*Machine) Advise([]Need) []string { return nil }
 

@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"path"
 	"slices"
@@ -57,11 +56,12 @@ type homeArbiter struct {
 // calls done when the command has ended.
 func (s *Sandboxes) withArbiter(ctx context.Context, at *Place, client *homeclient.Client, wholeMachine bool) (_ context.Context, done func()) {
 	a := &homeArbiter{home: s.connect(at), place: at, wholeMachine: wholeMachine, clockOffset: client.ClockOffset()}
+	ctx = context.WithValue(ctx, claimantKey{}, a.Claimant())
 	return view.WithArbiter(ctx, a), func() { a.home.Close() }
 }
 
 // Claimant implements view.Arbiter. All attempts of a task are one claimant, so that none loses to an earlier one.
-func (a *homeArbiter) Claimant() string { return fmt.Sprintf("%x/%d", a.place.Key[:], a.place.Task) }
+func (a *homeArbiter) Claimant() string { return wire.Claimant(a.place.Key, a.place.Task) }
 
 // Reserve implements view.Arbiter.
 func (a *homeArbiter) Reserve(ctx context.Context, dir string, perm fs.FileMode) view.Verdict {
@@ -143,7 +143,7 @@ func (a *homeArbiter) Renew(ctx context.Context, held []string, claims *view.Cla
 	if slices.Contains(claims.Missed, name) || a.place.OriginMayRun != nil {
 		return &view.Need{Path: name, Why: wire.ErrChanged}
 	}
-	return &view.Need{Path: name, Why: errLocked}
+	return &view.Need{Path: name, Why: view.ErrLocked}
 }
 
 func (a *homeArbiter) ask(ctx context.Context, query wire.MachineQuery) (wire.QueryReply, error) {

@@ -16,8 +16,6 @@ import (
 
 // This file stops a command that needs a file or a lock which is in use at home (see folder/inuse.go).
 
-var errLocked = errors.New("the file " + wire.ReasonLocked)
-
 // requestEvenIfInUse returns a request for the same file that the home does not refuse for being in use.
 func requestEvenIfInUse(e view.Entry) view.Entry {
 	e.Mode, e.Version = e.Mode&^wire.ModeOnlyIfIdle, 0
@@ -69,7 +67,7 @@ func resultIfInUse(r *proc.Result, n *view.Need) (proc.Result, bool) {
 	reason := wire.ReasonLocked
 	if errors.Is(n.Why, wire.ErrInUse) {
 		reason = wire.ReasonBeingWritten
-	} else if !errors.Is(n.Why, errLocked) {
+	} else if !errors.Is(n.Why, view.ErrLocked) {
 		return proc.Result{}, false
 	}
 	return replaceResultWithError(r, sendHome(&inUseError{n.Path, reason})), true
@@ -82,7 +80,7 @@ func (o *machineClient) MayLock(ctx context.Context, l view.Lock) error {
 	}
 	s, _, err := o.ask(ctx, wire.MachineQuery{Kind: wire.QueryLocks, Locks: []view.Lock{l}})
 	if err == nil && len(s.Paths) > 0 {
-		return errLocked
+		return view.ErrLocked
 	}
 	return nil // the lock is checked again before the results are committed
 }

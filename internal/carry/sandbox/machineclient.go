@@ -266,6 +266,7 @@ func (o *machineClient) collectChanges(ctx context.Context) error {
 			l.Knows = append(l.Knows, wire.PathValue{Path: dir})
 		}
 		l.Path, l.SkipReadCheck = trailToFetch, ctx.Value(skipReadCheckKey{}) != nil
+		l.Request = startingClaimant(ctx)
 		s, news, complete, err := o.askReportingCachedFiles(ctx, by, l)
 		if err != nil {
 			return err

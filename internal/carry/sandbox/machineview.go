@@ -340,6 +340,9 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		}
 		return res, nil
 	}
+	if res, ok := at.sendHomeIfInterrupted(&ran, &c); ok {
+		return res, nil
+	}
 	at.Checks = at.Checks || began.validatesSnapshot
 	if isNotFound := ran.State == task.Failed && ran.Exit == proc.ExitNotFound; isNotFound && mayRestart && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
 		closeOutput(&ran.Result)

@@ -72,7 +72,7 @@ func (s *Sandboxes) guardRepeats(ctx context.Context, c *proc.Command, at *Place
 // a file that is not shared, or if this node has failed, because even a command that has connected restarts in these cases.
 func obstacleOf(why error) string {
 	switch {
-	case errors.Is(why, errLocked):
+	case errors.Is(why, view.ErrLocked):
 		return wire.ReasonLocked
 	case errors.Is(why, wire.ErrInUse):
 		return wire.ReasonBeingWritten
@@ -88,6 +88,19 @@ func obstacleOf(why error) string {
 }
 
 const reasonChangedBeforeRead = "was changed by another process before the command could read it"
+
+var errInterruptedCall = errors.New("a signal may have interrupted one of its system calls, which can happen only on another node")
+
+// sendHomeIfInterrupted returns the result that restarts a failed command at home, if it may have failed because observing
+// it has caused an EINTR. It returns false for any other command, and for one that must not be repeated.
+func (at *Place) sendHomeIfInterrupted(ran *view.Result, c *proc.Command) (proc.Result, bool) {
+	hasFailed := ran.State == task.Failed && ran.Signal == 0 && ran.Exit != proc.ExitFilchFailed && ran.HasFinished
+	mayRunAtHome := at.Cold != nil && at.Cold.MayYield && at.OriginMayRun == nil && len(at.NodeDirs) == 0
+	if !ran.MayHaveBeenInterrupted || !hasFailed || !mayRunAtHome || at.guard.forbidsRepeat() || !c.Printed.Withhold() {
+		return proc.Result{}, false
+	}
+	return replaceResultWithError(&ran.Result, sendHome(errInterruptedCall)), true
+}
 
 // isFinalStop reports whether a command that was stopped because of need must not restart.
 func (at *Place) isFinalStop(need view.Need) bool {

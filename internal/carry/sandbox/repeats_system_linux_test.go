@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/filchsched/filch/internal/carry/carrytest"
 	"github.com/filchsched/filch/internal/carry/folder"
 	"github.com/filchsched/filch/internal/command/proc"
@@ -43,13 +41,12 @@ func TestIdenticalBytesAreNoConflict(t *testing.T) {
 
 // TestAConnectedCommandIsNotRepeated covers conflicts that are found after the command, and those that stop it.
 func TestAConnectedCommandIsNotRepeated(t *testing.T) {
-	inModes(t, map[string]string{"status": "", "lock": "", "db": "rows"}, allModes, func(h *checking) {
+	inModes(t, map[string]string{"status": "", "db": "rows"}, allModes, func(h *checking) {
 		h.fakeNetwork = fakeNetwork(true)
-		h.lock("lock", unix.LOCK_EX)
 		h.open("db", os.O_RDWR)
 		scripts := []string{"echo mine >status"}
 		if !h.Plain {
-			scripts = append(scripts, "flock lock true", "cat db")
+			scripts = append(scripts, "cat db")
 		}
 		for _, script := range scripts {
 			res, changes := h.Run(h.t.Context(), h.r, proc.Command{Argv: []string{"sh", "-c", "echo receipt >reply; " + script}}, h.at)

@@ -22,7 +22,6 @@ import (
 	"github.com/filchsched/filch/internal/carry/checkpoint"
 	"github.com/filchsched/filch/internal/carry/connections"
 	"github.com/filchsched/filch/internal/carry/homeclient"
-	"github.com/filchsched/filch/internal/carry/homeconn"
 	"github.com/filchsched/filch/internal/carry/setaside"
 	"github.com/filchsched/filch/internal/carry/snapshots"
 	"github.com/filchsched/filch/internal/carry/view"
@@ -238,7 +237,7 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	}
 	var mounting sync.WaitGroup
 	mounting.Go(func() { err = s.mount(b) })
-	list, unlisted := b.client.List(homeconn.WithUnreachableTimeout(ctx))
+	list, unlisted := listWithoutOwnLocks(ctx, b.client, &at)
 	mounting.Wait()
 	if err = cmp.Or(err, unlisted); err != nil {
 		return cannotRunResult(fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", at.Home, err)), nil
@@ -269,6 +268,9 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 		return s.rejectedResult(&ran, b.client, false, nil)
 	}
 	if res, ok := resultForStrays(&ran); ok {
+		return res, nil
+	}
+	if res, ok := at.sendHomeIfInterrupted(&ran, &c); ok {
 		return res, nil
 	}
 	if mounted, ok := b.sandbox.(*mountedSandbox); ok && len(ran.Needs) > 0 {

@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -82,9 +81,6 @@ type stallWatcher struct {
 
 type stallWatcherKey struct{}
 
-var errConnectedWhileStopping = errors.New("the command connected to another machine just as it was being moved to a faster node, so it is not restarted: " +
-	"add --idempotent if it is safe to run twice, or set " + coldRestartVariable + "=0")
-
 // runUnlessStalled calls run, which executes c. If the command is stopped because it is stalled, the result hands it back.
 func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, c *proc.Command, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
 	if at.Cold == nil {
@@ -114,9 +110,6 @@ func (s *Sandboxes) runUnlessStalled(ctx context.Context, at *Place, c *proc.Com
 		return res, changes
 	}
 	changes.Close()
-	if at.guard.forbidsRepeat() {
-		return replaceResultWithError(&res, errConnectedWhileStopping), nil
-	}
 	return replaceResultWithError(&res, &Later{why: cause.WaitedForFiles.Err()}), nil
 }
 
@@ -139,7 +132,7 @@ func (w *stallWatcher) watch(ctx context.Context) (mustStop bool) {
 		record.addSample(now.Sub(began), w.activity.IsWaiting())
 		isSlowLink := w.link.Verdict(now).IsSlow()
 		stalled := w.mayStop && record.isStalled(isSlowLink) && w.activity.MayStop() && !w.output.WasPassedOn() && !w.guard.forbidsRepeat()
-		if wasAsked && stalled && w.activity.Stop(w.output.Withhold) {
+		if wasAsked && stalled && w.activity.Stop(func() bool { return !w.guard.forbidsRepeat() && w.output.Withhold() }) {
 			return true
 		}
 		if record.isNotable(isSlowLink) && record.age-reportedAt >= core.WaitReportInterval {

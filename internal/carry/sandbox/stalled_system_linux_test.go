@@ -16,6 +16,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/base/cause"
+	"github.com/filchsched/filch/internal/base/procstat"
 	"github.com/filchsched/filch/internal/blob/store"
 	"github.com/filchsched/filch/internal/carry/carrytest"
 	"github.com/filchsched/filch/internal/carry/link"
@@ -147,6 +148,47 @@ func TestAStalledCommandStopsOnlyIfThatIsSafe(t *testing.T) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+// A stateWatch is a networkWatch that finds a connection while the process whose ID a command has printed is suspended.
+type stateWatch struct {
+	printed      *proc.Printed
+	wasSuspended chan struct{}
+}
+
+func (w stateWatch) HasConnected() bool {
+	_, stderr, _ := w.printed.Streams()
+	pid, _ := io.ReadAll(stderr)
+	line, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/stat")
+	stat, _ := procstat.Parse(line)
+	if stat.State == 'T' {
+		w.wasSuspended <- struct{}{}
+	}
+	return stat.State == 'T'
+}
+
+func (stateWatch) Close() {}
+
+// TestAStalledCommandCannotConnectAfterItsLastCheck checks that a command is suspended while filch decides whether to stop
+// it, and that it continues if it has connected just before.
+func TestAStalledCommandCannotConnectAfterItsLastCheck(t *testing.T) {
+	p, yield := newColdPeer(t), make(chan struct{}, 1)
+	p.printed = new(proc.Printed)
+	watch := stateWatch{p.printed, make(chan struct{}, 1000)}
+	p.fakeNetwork = watch
+	wait := p.start("echo $$ >&2; cat "+heldName+"; true", ColdStart{MayYield: true, Yield: yield})
+	<-p.isHeld
+	steady.Until(t, "the command is checked while it is suspended", func() bool {
+		select {
+		case yield <- struct{}{}:
+		default:
+		}
+		return len(watch.wasSuspended) > 0
+	})
+	p.release()
+	if got := wait(); got != "arrived" {
+		t.Errorf("the command gives %q", got)
 	}
 }
 

@@ -24,6 +24,8 @@ import (
 func premisesOf(ran *view.Result, wholeMachine bool, edited wire.HomeEdit, ahead int64, version func(was *view.Entry) uint64) *wire.Premises {
 	p := &wire.Premises{Machine: wholeMachine, ReadOnly: len(ran.Changes) == 0, ClaimedDirs: claimedDirs(ran.Changes)}
 	p.Claims = wire.Claims{Claimant: ran.Claims.Claimant, Expected: expectedNames(&ran.Claims, ahead, withoutRoot)}
+	p.Claims.Holds = holdValues(ran.Claims.Holds, withoutRoot)
+	p.Claims.SawCurrentFiles = ran.Claims.SawCurrentFiles && wholeMachine // a carried directory is listed only once
 	exclusive := slices.ContainsFunc(ran.Locks, func(l view.Lock) bool { return l.Exclusive })
 	changed := make(map[string]*view.Change, len(ran.Changes))
 	deleted := make(map[string]uint64) // how many names were deleted in each directory
@@ -59,7 +61,7 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited wire.HomeEdit, ahead
 		}
 		p.Locks = append(p.Locks, l)
 	}
-	if ran.Claims.HasMarker { // the home writes the results of a command with a lock without a gap after their check
+	if ran.Claims.HasMarker || len(ran.Claims.Holds) > 0 { // the home writes the results of a command with a lock without a gap after their check
 		p.Locks = append(p.Locks, wire.MarkerLock)
 	}
 	return p
@@ -104,7 +106,7 @@ func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at P
 
 // hasResults reports whether a command has anything for its home to validate or apply.
 func hasResults(ran *view.Result, at Place) bool {
-	hasPremises := len(ran.Locks)+len(ran.Claims.Missed)+len(ran.Claims.Awaited) > 0
+	hasPremises := len(ran.Locks)+len(ran.Claims.Holds)+len(ran.Claims.Missed)+len(ran.Claims.Awaited) > 0
 	return len(ran.Changes)+len(ran.Times) > 0 || at.Checks && hasPremises && ran.State != task.Cancelled
 }
 

@@ -140,6 +140,12 @@ func (h *checking) lock(name string, how int) *os.File {
 	return f
 }
 
+// lockAfterLapse locks a file at home after the home has lost the holds of the running command, as by a restart.
+func (h *checking) lockAfterLapse(name string) *os.File {
+	folder.EndHolds(wire.Claimant(h.at.Key, h.at.Task))
+	return h.lock(name, unix.LOCK_EX)
+}
+
 // disguise replaces a file by one with other text, but with the same size and mtime.
 func (h *checking) disguise(name, text string) {
 	at, was := filepath.Join(h.dir, name), h.stat(name).ModTime()
@@ -189,7 +195,8 @@ func TestACachedFileIsCheckedAtEachStart(t *testing.T) {
 	inModes(t, map[string]string{"a": "0000"}, allModes, test)
 }
 
-// TestLocksHoldAcrossMachines checks a lock that the home holds when the command takes it, and one that it takes later.
+// TestLocksHoldAcrossMachines checks a lock that the home holds when the command takes it, and one that it takes after a
+// hold has lapsed.
 func TestLocksHoldAcrossMachines(t *testing.T) {
 	steady.Needs(t, steady.Program("flock"))
 	inModes(t, map[string]string{"lock": "", "n": "0", "log": "1\n", "in": "old"}, mounted, func(h *checking) {
@@ -198,7 +205,7 @@ func TestLocksHoldAcrossMachines(t *testing.T) {
 		h.prints("flock -s -n lock echo got it", "got it\n")
 		held.Close()
 		const locked = "exec 9<lock; flock 9"
-		h.reruns(locked+pause+"echo 1 >n", func() { held = h.lock("lock", unix.LOCK_EX) }, wire.ReasonLocked)
+		h.reruns(locked+pause+"echo 1 >n", func() { held = h.lockAfterLapse("lock") }, wire.ReasonLocked)
 		held.Close()
 		h.reruns(locked+"; wc -l <log >>log"+pause+"true", func() { carrytest.Write(h.t, h.dir, map[string]string{"log": "1\n2\n"}) }, "changed")
 		h.reruns(locked+"; cat in >out"+pause+"true", func() { carrytest.Write(h.t, h.dir, map[string]string{"in": "newer"}) }, "held a lock")
@@ -215,7 +222,7 @@ func TestAFailedValidationKeepsResults(t *testing.T) {
 	inModes(t, map[string]string{"lock": "", "n": "0"}, mounted, func(h *checking) {
 		h.pinned = true
 		var held *os.File
-		_, failure := h.try("exec 9<lock; flock 9"+pause+"printf 1 >n; printf 2 >new", func() { held = h.lock("lock", unix.LOCK_EX) })
+		_, failure := h.try("exec 9<lock; flock 9"+pause+"printf 1 >n; printf 2 >new", func() { held = h.lockAfterLapse("lock") })
 		held.Close()
 		if failure == "" {
 			h.t.Error("the command has not failed")

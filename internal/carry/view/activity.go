@@ -12,9 +12,17 @@ type Activity struct {
 	OnBegin func()
 
 	mu         sync.Mutex
-	isBlocked  func() bool // nil unless the command is running
+	command    Observed // nil unless the command is running
 	hasStarted bool
 	stopped    bool
+}
+
+// An Observed is a running command.
+type Observed interface {
+	// IsBlocked reports whether the command waits for the home node.
+	IsBlocked() bool
+	// Freeze suspends the command's processes until thaw is called. It returns false if some of them may still run.
+	Freeze() (thaw func(), ok bool)
 }
 
 type activityKey struct{}
@@ -32,16 +40,15 @@ func ActivityOf(ctx context.Context) *Activity {
 	return new(Activity)
 }
 
-// Begin records that the command is about to start, and returns false if Stop has forbidden that. isBlocked reports
-// whether the command waits for the home node. It is nil for a command that is not observed, and so cannot be stopped.
-// View.Run calls Begin and End itself.
-func (a *Activity) Begin(isBlocked func() bool) bool {
+// Begin records that the command is about to start, and returns false if Stop has forbidden that. A command that is
+// not observed is passed as nil, and cannot be stopped. View.Run calls Begin and End itself.
+func (a *Activity) Begin(command Observed) bool {
 	if a.OnBegin != nil {
 		a.OnBegin()
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.hasStarted, a.isBlocked = true, isBlocked
+	a.hasStarted, a.command = true, command
 	return !a.stopped
 }
 
@@ -49,15 +56,15 @@ func (a *Activity) Begin(isBlocked func() bool) bool {
 func (a *Activity) End() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.isBlocked = nil
+	a.command = nil
 }
 
 // IsWaiting reports whether the command is still being prepared, or is waiting for the home node.
 func (a *Activity) IsWaiting() bool {
 	a.mu.Lock()
-	isBlocked, hasStarted := a.isBlocked, a.hasStarted
+	command, hasStarted := a.command, a.hasStarted
 	a.mu.Unlock()
-	return !hasStarted || isBlocked != nil && isBlocked()
+	return !hasStarted || command != nil && command.IsBlocked()
 }
 
 // MayStop reports whether Stop would succeed now.
@@ -68,14 +75,25 @@ func (a *Activity) MayStop() bool {
 }
 
 func (a *Activity) mayStop() bool {
-	return !a.hasStarted || a.isBlocked != nil
+	return !a.hasStarted || a.command != nil
 }
 
 // Stop returns false if the command is not observed or has ended, or if confirm returns false. Otherwise the
-// command can no longer start, and the caller must cancel it.
+// command can no longer start or continue, and the caller must cancel it. The command is frozen during the call of confirm, so
+// that it cannot make the answer untrue.
 func (a *Activity) Stop(confirm func() bool) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.stopped = a.stopped || a.mayStop() && confirm()
+	if a.stopped || !a.mayStop() {
+		return a.stopped
+	}
+	thaw, isFrozen := func() {}, true
+	if a.command != nil {
+		thaw, isFrozen = a.command.Freeze()
+	}
+	a.stopped = isFrozen && confirm()
+	if !a.stopped {
+		thaw()
+	}
 	return a.stopped
 }

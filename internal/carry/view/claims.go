@@ -11,9 +11,10 @@ import (
 // names that have come or gone on the home node. Paths are absolute within the home node's files. The methods may be
 // called concurrently.
 //
-// An Arbiter only saves restarts. It may leave any question open, because the home node checks each new directory again
+// For directories, an Arbiter only saves restarts. It may leave any question open, because the home node checks each new directory again
 // when the results arrive.
 type Arbiter interface {
+	LockHolder
 	// Claimant identifies the command's task to the home node.
 	Claimant() string
 	// Reserve asks for a directory that the command is about to create with the permissions perm.
@@ -53,6 +54,12 @@ type Claims struct {
 	// HasMarker is set if the command has created a small file with O_EXCL and kept it. Such a file may be a claim, and
 	// may have the same contents as the claim of another process.
 	HasMarker bool
+	// Holds lists the locks that the home node holds for the results, and those that the command has released without
+	// changing a file.
+	Holds []HoldUpdate
+	// SawCurrentFiles is set if the home node has held all of the command's locks for as long as they mattered, and the
+	// command would have been aborted for using an outdated file inside one.
+	SawCurrentFiles bool
 }
 
 // An AwaitedName is a name that exists in a command's view, and may be a lock.

@@ -102,8 +102,13 @@ func (v *View) handleClaim(one *runningCommand, n *seccompNotification, call *cl
 	if !one.creations.recordClaim(at, requested, mayExist && requested.IsDir()) {
 		one.abort(at, errTooManyNames)
 	}
-	if requested.IsDir() && !mayExist && missingParent == "" {
+	if requested.IsDir() && !mayExist && missingParent == "" && !one.holds.hasHold(at) {
 		one.reserve(n, at, requested.Perm())
+	}
+	if _, isTaken := one.creations.claims.takenDir(at); !isTaken && !mayExist {
+		if request, isLock := one.nameLockRequest(n, at, requested); isLock {
+			one.acquire(n, request)
+		}
 	}
 	if call.flagsArg != noArg && !mayExist {
 		one.creations.claims.noteExclusiveFile(at)
@@ -310,23 +315,34 @@ var treeCopiers = []string{"cp", "install", "rsync", "tar", "unzip"}
 
 // acceptsExisting reports whether a thread runs mkdir -p or one of treeCopiers, and so does not mean to claim a name.
 func acceptsExisting(thread uint32) bool {
-	process := "/proc/" + strconv.Itoa(int(thread))
-	name, _ := os.ReadFile(process + "/comm")
-	if program := strings.TrimSuffix(string(name), "\n"); program != "mkdir" {
+	if program := programOf(thread); program != "mkdir" {
 		return slices.Contains(treeCopiers, program)
 	}
-	line, _ := os.ReadFile(process + "/cmdline")
+	line, _ := os.ReadFile("/proc/" + strconv.Itoa(int(thread)) + "/cmdline")
 	return slices.ContainsFunc(strings.Split(string(line), "\x00"), IsParentsOption)
+}
+
+// programOf returns the name of the program that a thread runs, or "".
+func programOf(thread uint32) string {
+	name, _ := os.ReadFile("/proc/" + strconv.Itoa(int(thread)) + "/comm")
+	return strings.TrimSuffix(string(name), "\n")
 }
 
 // umaskOf returns the umask of a thread, or the strictest one if that is unknown.
 func umaskOf(thread uint32) fs.FileMode {
-	status, _ := os.ReadFile("/proc/" + strconv.Itoa(int(thread)) + "/status")
-	_, rest, _ := strings.Cut(string(status), "\nUmask:\t")
-	digits, _, _ := strings.Cut(rest, "\n")
-	umask, err := strconv.ParseUint(digits, 8, 32)
+	umask, err := strconv.ParseUint(statusOf(thread)("Umask"), 8, 32)
 	if err != nil {
 		return 0o077
 	}
 	return fs.FileMode(umask)
+}
+
+// statusOf reads /proc/TID/status, and returns a function that gives the value of a field, or "".
+func statusOf(thread uint32) (field func(name string) string) {
+	status, _ := os.ReadFile("/proc/" + strconv.Itoa(int(thread)) + "/status")
+	return func(name string) string {
+		_, rest, _ := strings.Cut(string(status), "\n"+name+":\t")
+		value, _, _ := strings.Cut(rest, "\n")
+		return value
+	}
 }

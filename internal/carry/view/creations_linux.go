@@ -24,6 +24,7 @@ const (
 // A creationTracker records the names that a command has tried to create.
 type creationTracker struct {
 	claims claimTracker
+	holds  holdTracker
 
 	mu             sync.Mutex
 	paths          []string               // the created names, in the order of their first creation
@@ -67,6 +68,13 @@ func (t *creationTracker) add(path string, requested fs.FileMode, limit int) boo
 	}
 	t.requestedModes[path] = requested
 	return true
+}
+
+// isNewDir reports whether the command has created a directory at a path.
+func (t *creationTracker) isNewDir(path string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.requestedModes[path].IsDir()
 }
 
 // absentPaths returns Result.Absent for a command that has ended with the changes and locks in res.

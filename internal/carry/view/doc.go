@@ -30,7 +30,8 @@
 // overlay's requests, and has neither looked at it nor used it in a way that may rewrite it (rewrites_linux.go). In an
 // ordinary directory, a seccomp filter reports the opens (appends_linux.go).
 // The same requests reveal names that the command creates and removes again (creations_linux.go). The calls that claim a
-// name, such as mkdir, are reported by the seccomp filter, and an Arbiter decides who is first (claims_linux.go).
+// name, such as mkdir, are reported by the seccomp filter, and an Arbiter decides who is first (claims_linux.go). The
+// Arbiter also takes the command's locks on the home node (holds_linux.go).
 //
 // After View.At, commands see the local machine instead, with one directory of the home node mounted into it. If the
 // mount point does not exist, its deepest existing ancestor is replaced by a read-only tmpfs into which all of the
@@ -54,8 +55,8 @@
 //   - Nothing is mounted in the machine's own namespace. Mounts and processes end with the View, and with this process,
 //     however it ends. This process therefore never opens a path in the view itself (holder/open_linux.go).
 //   - A command sees neither the changes of other commands nor changes on the home node while it runs, except that
-//     an Arbiter may show it a new directory, without the entries. With a Rechecker, it is aborted if it uses a file that
-//     has changed.
+//     an Arbiter may show it a new directory, without the entries. With a Rechecker, and inside a lock, it is aborted
+//     if it uses a file that has changed.
 //   - Processes that a command leaves behind may go on working for half a minute, and are killed once they are idle. As
 //     a result, the changes are complete, and no server keeps running with outdated files.
 //
@@ -66,7 +67,7 @@
 //     that moves a directory with a path longer than 256 bytes has to restart (deepmoves_linux.go). So does a
 //     command that writes into such a directory, because a later attempt to move it could not be observed.
 //   - A signal handler that does not restart system calls can make a copy-up fail with EINTR. So can any call that the
-//     seccomp filter reports.
+//     seccomp filter reports, which sets Result.MayHaveBeenInterrupted.
 //   - A change to a file with several hard links would not show under its other names, so the command has to run on the
 //     home node.
 //   - If the node runs as an ordinary user, renaming a new hard link onto the file that it was made from fails with

@@ -14,7 +14,7 @@ import (
 )
 
 // This file detects the file locks that a command takes. The kernel grants them within the command's own overlay, where
-// no other process competes for them, so the caller has to check them against the home node.
+// no other process competes for them. The home node holds most of them too (holds_linux.go), and checks the others.
 
 // fcntlLockOps lists the operations of fcntl that set a lock: F_SETLK and F_SETLKW, their 64-bit forms for 32-bit
 // programs, and the forms for open file descriptions.
@@ -57,6 +57,15 @@ func requestedLockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 		l.Path = "/"
 	}
 	return l, ok && l.Path[0] == '/'
+}
+
+// isBlockingLock reports whether a system call that takes a lock waits if the lock is busy.
+func isBlockingLock(n *seccompNotification) bool {
+	const setLockAndWait, setLockAndWait64 = 7, 14
+	if n.syscallName() == "flock" {
+		return n.args[1]&unix.LOCK_NB == 0
+	}
+	return slices.Contains([]uint32{setLockAndWait, setLockAndWait64, unix.F_OFD_SETLKW}, uint32(n.args[1]))
 }
 
 // checkLock aborts a command if the home node refuses it a lock. It does not ask about files that the home node did not

@@ -136,6 +136,8 @@ func (v *View) watchClaims(one *runningCommand, handlers *seccompHandlers, res *
 		return func() {}
 	}
 	one.creations.claims.arbiter = arbiter
+	one.holds.holder, one.holds.byPath, one.holds.unavailable = arbiter, make(map[string]*heldLock), make(map[string]bool)
+	one.holds.recheck = func(ctx context.Context) error { return v.recheck(ctx, one.moment, one.mayStayOutdatedUnderLock) }
 	ctx, cancel := context.WithCancel(one.ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() { one.renewClaims(ctx, arbiter) })
@@ -143,6 +145,7 @@ func (v *View) watchClaims(one *runningCommand, handlers *seccompHandlers, res *
 		cancel()
 		renewing.Wait()
 		res.Claims = Claims{Claimant: arbiter.Claimant(), Missed: one.missedNames(), HasMarker: one.hasMarker()}
+		one.endHolds(res, res.State == task.Cancelled || len(res.Needs) > 0)
 		if res.State == task.Failed {
 			res.Claims.Awaited = one.awaitedNames(func(attempts) bool { return true })
 		}

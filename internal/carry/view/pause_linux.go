@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/internal/base/procstat"
 	"github.com/filchsched/filch/internal/command/proc"
@@ -86,6 +89,40 @@ func (p *pauseState) end(err error) []Need {
 		return []Need{*p.lastNeed}
 	}
 	return nil
+}
+
+// An observedCommand implements Observed.
+type observedCommand struct {
+	view *View
+	*runningCommand
+}
+
+func (c observedCommand) IsBlocked() bool { return c.view.waitsForFiles(c.runningCommand) }
+
+// maxFreezeRounds limits how often Freeze looks for processes that are new or still running, once every millisecond.
+const maxFreezeRounds = 200
+
+// Freeze implements Observed. A thread that waits in the kernel stops before it executes the command's code again. A
+// command without processes is just being started, and cannot be frozen.
+func (c observedCommand) Freeze() (thaw func(), ok bool) {
+	signalled := make(map[int]bool)
+	thaw = func() {
+		for pid := range signalled {
+			_ = unix.Kill(pid, unix.SIGCONT)
+		}
+	}
+	for range maxFreezeRounds {
+		known := len(signalled)
+		for _, p := range processesInNamespace(c.mountNamespace) {
+			signalled[p.pid] = true
+			_ = unix.Kill(p.pid, unix.SIGSTOP)
+		}
+		if _, isComputing := c.threadStates(); len(signalled) == known && !isComputing {
+			return thaw, known > 0
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return thaw, false
 }
 
 // waitsForFiles reports whether a command is waiting for a transfer from the home node, and is not computing

@@ -47,7 +47,7 @@ func Probe(dir string) error {
 	if syscall.Setxattr(at, v.xattrPrefix+"probe", nil, 0) == syscall.EOPNOTSUPP {
 		return fmt.Errorf(unfitDir, dir, errNoXattrs, errors.ErrUnsupported)
 	}
-	s, socket, err := newSeccompServer(seccompHandlers{openInRoot: holder.OpenInRoot, onLock: func(Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
+	s, socket, err := newSeccompServer(seccompHandlers{openInRoot: holder.OpenInRoot, onLock: func(*seccompNotification, Lock) {}, onOtherSyscall: func(*seccompNotification) {}, onHiddenThread: func() {}})
 	if err != nil {
 		return err
 	}

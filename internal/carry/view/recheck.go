@@ -36,7 +36,6 @@ func (r *Rechecker) Attach(ctx context.Context) context.Context {
 }
 
 // Recheck asks the home node for changes. It does nothing before the command has its files, and after it has ended.
-// Calls must not be concurrent.
 func (r *Rechecker) Recheck(ctx context.Context) error {
 	r.mu.Lock()
 	recheck := r.recheck

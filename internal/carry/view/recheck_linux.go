@@ -4,6 +4,7 @@ package view
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 
@@ -43,7 +44,13 @@ func momentOf(m filesAtStart) *files.Moment {
 
 // recheck implements Rechecker.Recheck for the command that has the Moment m.
 func (v *View) recheck(ctx context.Context, m *files.Moment, ignore func(string) bool) error {
-	created, err := m.Recheck(ctx, func(path string) bool { return ignore(path) || v.commandWith(m).hasOwnFile(path) })
+	if m == nil {
+		return errors.ErrUnsupported
+	}
+	created, err := m.Recheck(ctx, func(path string) bool {
+		one := v.commandWith(m)
+		return ignore(path) || one.hasOwnFile(path) || one.isOwnLock(path)
+	})
 	if one := v.commandWith(m); created != "" && one != nil {
 		one.abort(created, files.ErrOutdated)
 	}
@@ -79,6 +86,12 @@ func (w writeWatcher) MomentOf(thread uint32) *files.Moment {
 	return nil
 }
 
-func (w writeWatcher) HasOwnFile(thread uint32, path string) bool {
-	return w.uniqueCommandOf(thread).hasOwnFile(path)
+// MayUseOutdated implements files.Watcher. A command without a Rechecker needs current files only inside a lock.
+func (w writeWatcher) MayUseOutdated(thread uint32, path string) bool {
+	one := w.uniqueCommandOf(thread)
+	if one == nil {
+		return false
+	}
+	_, hasRechecker := one.ctx.Value(recheckerKey{}).(*Rechecker)
+	return one.hasOwnFile(path) || !hasRechecker && !one.isInsideMutex()
 }

@@ -29,6 +29,7 @@ type runningCommand struct {
 	moment    *files.Moment // nil if the files are in an ordinary directory
 	appends   *appendTracker
 	creations *creationTracker
+	holds     *holdTracker
 	pause     pauseState
 
 	filesAtStart filesAtStart // nil if the files are in an ordinary directory
@@ -57,7 +58,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if rechecker, ok := ctx.Value(recheckerKey{}).(*Rechecker); ok {
 		rechecker.layer.Store(&writableLayer{a.upperDir, ctx})
 	}
-	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created, moment: momentOf(m), filesAtStart: m, mountPoint: at}
+	one := &runningCommand{mountNamespace: inode, ctx: ctx, cancel: cancel, appends: a, creations: created, holds: &created.holds, moment: momentOf(m), filesAtStart: m, mountPoint: at}
 	if m != nil {
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
@@ -82,11 +83,16 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 		}
 	}
 	locks := make(map[Lock]bool) // only the seccomp server uses this map until it has shut down
-	handlers.onLock = func(l Lock) {
-		if !locks[l] && !local.contain(l.Path) {
-			locks[l] = true
+	handlers.onLock = func(n *seccompNotification, l Lock) {
+		if local.contain(l.Path) {
+			return
+		}
+		if request, ok := one.fileLockRequest(n, l); ok {
+			one.acquire(n, request)
+		} else if !locks[l] {
 			v.checkLock(ctx, m, one, l)
 		}
+		locks[l] = true
 	}
 	activity := ActivityOf(ctx)
 	handlers.onOtherSyscall = func(n *seccompNotification) {
@@ -112,7 +118,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	v.mu.Lock()
 	v.running[inode] = one
 	v.mu.Unlock()
-	if !activity.Begin(func() bool { return v.waitsForFiles(one) }) {
+	if !activity.Begin(observedCommand{v, one}) {
 		<-ctx.Done() // the command must not start, and its owner is about to cancel it
 	}
 	stopChecking := one.checkWritesEarly(m)
@@ -129,6 +135,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 		behind.waitingThreads = m.Waiting
 	}
 	err = s.shutdown(behind)
+	res.MayHaveBeenInterrupted = s.hasMissedCall.Load()
 	one.pins.release()
 	for path := range one.placeholders.Range {
 		v.unmarkCopy(one, path.(string))

@@ -7,9 +7,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 	"unsafe"
 
@@ -23,7 +26,7 @@ type seccompHandlers struct {
 	appends        *appendTracker
 	openInRoot     pathOpener                                // opens the paths of system calls
 	onRename       func(string)                              // called before a file is renamed; nil if the filter does not report renames
-	onLock         func(Lock)                                // called before a lock is taken
+	onLock         func(*seccompNotification, Lock)          // called before a lock is taken
 	onOtherSyscall func(*seccompNotification)                // called before any other intercepted system call
 	onClaim        func(*seccompNotification, *claimSyscall) // called before a name is claimed; nil if the filter does not report claims
 	onHiddenThread func()                                    // called if this process cannot tell which file the thread uses
@@ -39,6 +42,8 @@ type seccompServer struct {
 	listenerSocket int           // socket on which the command sends its seccomp listener descriptors
 	stopFD         int           // an eventfd that becomes readable when the server has to stop
 	done           chan struct{} // closed when serve returns
+
+	hasMissedCall atomic.Bool // see Result.MayHaveBeenInterrupted
 }
 
 // newSeccompServer starts a server and returns it, with the socket to which the command sends its listeners.
@@ -93,10 +98,51 @@ func (s *seccompServer) serve() {
 		// With this flag, Linux 6.6 and later run the server on the core of the calling thread, which halves the cost
 		// of a notification. Older kernels reject it harmlessly.
 		_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
-		for s.answerNext(fd) {
-		}
+		s.serveListener(fd)
 		unix.Close(fd)
 	}
+}
+
+// A seccompListener is the descriptor on which the notifications of one filter arrive.
+type seccompListener struct {
+	fd       int
+	lastID   uint64         // the ID of the latest notification, or 0
+	hasEnded atomic.Bool    // fd no longer is the listener
+	deferred sync.WaitGroup // counts the system calls that wait for their answers
+}
+
+// serveListener answers notifications until no process uses the filter any more, or the server has to stop.
+//
+// A signal interrupts a system call until its notification has been received, so a thread waits in the ioctl instead of
+// polling first. That also reveals an interrupted call that is the last. Before Linux 6.11, the ioctl outlasts the last process, and so it
+// is restarted on another descriptor to end it.
+func (s *seccompServer) serveListener(fd int) {
+	l := &seccompListener{fd: fd}
+	receiver := make(chan int)
+	go func() {
+		defer close(receiver)
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		receiver <- unix.Gettid()
+		for s.answerNext(l) {
+		}
+		l.deferred.Wait()
+	}()
+	thread := <-receiver
+	for ends := []unix.PollFd{{Fd: int32(fd)}, {Fd: int32(s.stopFD), Events: unix.POLLIN}}; ends[0].Revents|ends[1].Revents == 0; {
+		_, _ = unix.Poll(ends, -1) // it is repeated after a signal
+	}
+	l.hasEnded.Store(true)
+	_ = unix.Dup3(s.stopFD, fd, unix.O_CLOEXEC)
+	_ = unix.Tgkill(os.Getpid(), thread, unix.SIGURG) // the Go runtime uses this signal too, so it is harmless
+	<-receiver
+}
+
+// isOver reports whether no further notification can arrive.
+func (l *seccompListener) isOver() bool {
+	hangup := []unix.PollFd{{Fd: int32(l.fd)}}
+	_, _ = unix.Poll(hangup, 0)
+	return hangup[0].Revents != 0 || l.hasEnded.Load()
 }
 
 // receiveListener receives the next listener descriptor from the socket.
@@ -133,6 +179,9 @@ type seccompNotification struct {
 	// The following fields are not the kernel's.
 	isUnobservable bool // the file that the call uses could not be determined
 	openInRoot     pathOpener
+	// deferAnswer, if a handler sets it, runs while further notifications are handled. It returns the error of the system
+	// call, or 0 to let the call proceed. interruption returns the error with which a waiting call has to end, or 0.
+	deferAnswer func(interruption func() unix.Errno) unix.Errno
 }
 
 // noteFailure records an error in observing the call, unless it proves that the call has an invalid descriptor or address.
@@ -154,7 +203,32 @@ func (n *seccompNotification) readLink(name string) string {
 // isPending reports whether the thread may still make the call. Observing a thread that has been killed fails in many ways.
 func (n *seccompNotification) isPending(listener int) bool {
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_ID_VALID, uintptr(unsafe.Pointer(&n.id)))
-	return errno != unix.ENOENT
+	return errno == 0 || errno == unix.EINTR
+}
+
+// errRestartSyscall is the kernel's ERESTARTSYS. It runs the signal's handler, and then repeats the call or fails it with
+// EINTR, as the handler has asked.
+const errRestartSyscall = unix.Errno(512)
+
+// interruption returns ESRCH if the thread has been killed, errRestartSyscall if it has a signal to handle, and otherwise 0.
+// Linux gives a signal for the whole process to the main thread.
+func (n *seccompNotification) interruption(listener int) unix.Errno {
+	status := statusOf(n.thread)
+	signals := func(field string) uint64 {
+		set, _ := strconv.ParseUint(status(field), 16, 64)
+		return set
+	}
+	pending := signals("SigPnd")
+	if status("Tgid") == status("Pid") {
+		pending |= signals("ShdPnd")
+	}
+	switch {
+	case !n.isPending(listener):
+		return unix.ESRCH
+	case pending&^signals("SigBlk") != 0:
+		return errRestartSyscall
+	}
+	return 0
 }
 
 // A seccompResponse is the kernel's struct seccomp_notif_resp.
@@ -167,28 +241,40 @@ type seccompResponse struct {
 
 // answerNext handles the next notification and lets the system call continue. It returns false when no process uses the
 // filter any more, or when the server has to stop.
-func (s *seccompServer) answerNext(listener int) bool {
-	fds := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}, {Fd: int32(s.stopFD), Events: unix.POLLIN}}
-	if _, err := unix.Poll(fds, -1); err != nil {
-		return err == unix.EINTR
-	}
-	if fds[1].Revents != 0 || fds[0].Revents&unix.POLLIN == 0 {
-		return false // the listener has hung up
-	}
+func (s *seccompServer) answerNext(l *seccompListener) bool {
 	n := new(seccompNotification) // the kernel requires a zeroed struct
-	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(n)))
-	if errno != 0 {
-		return errno == unix.EINTR || errno == unix.ENOENT // ENOENT means that the thread has been killed
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(l.fd), unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(n)))
+	if errno == unix.ENOENT && !l.isOver() { // a signal has withdrawn the notification
+		s.hasMissedCall.Store(true)
+		return true
 	}
-	n.openInRoot = s.openInRoot
+	if errno != 0 {
+		return errno == unix.EINTR
+	}
+	if l.lastID != 0 && n.id != l.lastID+1 { // the kernel numbers the notifications, the withdrawn ones too
+		s.hasMissedCall.Store(true)
+	}
+	l.lastID, n.openInRoot = n.id, s.openInRoot
 	s.handleSyscall(n)
-	if n.isUnobservable && n.isPending(listener) {
+	if n.isUnobservable && n.isPending(l.fd) {
 		s.onHiddenThread()
 	}
-	r := seccompResponse{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	if n.deferAnswer == nil {
+		n.answer(l.fd, 0)
+		return true
+	}
+	l.deferred.Go(func() { n.answer(l.fd, n.deferAnswer(func() unix.Errno { return n.interruption(l.fd) })) })
+	return true
+}
+
+// answer fails the system call with errno, or lets it proceed if that is 0.
+func (n *seccompNotification) answer(listener int, errno unix.Errno) {
+	r := seccompResponse{id: n.id, err: -int32(errno)}
+	if errno == 0 {
+		r.flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
+	}
 	// An error only means that the thread has died in the meantime.
 	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
-	return true
 }
 
 // handleSyscall reports the system call that a thread is about to make. The thread waits until handleSyscall returns.
@@ -197,7 +283,7 @@ func (s *seccompServer) handleSyscall(n *seccompNotification) {
 		return
 	}
 	if l, ok := requestedLockOf(n, s.mountPoint); ok {
-		s.onLock(l)
+		s.onLock(n, l)
 		return
 	}
 	if call := claimSyscallOf(n); call != nil && s.onClaim != nil {

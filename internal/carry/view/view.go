@@ -164,6 +164,9 @@ type Result struct {
 	Absent []string
 	// Claims is set if the command has an Arbiter.
 	Claims Claims
+	// MayHaveBeenInterrupted is set if a signal has arrived while an observed system call waited for this process. Such a
+	// call fails with EINTR if the signal's handler lacks SA_RESTART.
+	MayHaveBeenInterrupted bool
 	// MayRestart is set together with Needs if the View has removed the obstacle, so that the command can run in it
 	// again.
 	MayRestart bool

@@ -283,6 +283,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 			res.Times, res.Absent = l.mtimeChanges, created.absentPaths(ctx, m, &res)
 			created.annotate(res.Changes)
 			a.overwrites.annotate(&res)
+			created.holds.annotateHolds(&res)
 		}
 	}
 	res.MayRestart = v.xattrPrefix == rootXattrPrefix && v.mountPoint == "" && v.deepMoves.learn(res.Needs, deepParents)

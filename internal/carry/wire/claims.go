@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"fmt"
+
 	"github.com/filchsched/filch/internal/base/pack"
 )
 
@@ -15,7 +17,19 @@ const (
 	// QueryRenew keeps the reservations of the directories in Reads, and ends the others. Knows has names as in
 	// Claims.Expected. The reply has the first one that is outdated in Paths.
 	QueryRenew
+	// QueryHoldFile asks the home to take the lock Locks[0]. Knows[0].Is is view.Hold.Create. The reply has Hold.
+	QueryHoldFile
+	// QueryHoldName is like QueryHoldFile for a lock that is a name.
+	QueryHoldName
+	// QueryUpdateHolds has paths in Knows as in Claims.Holds. The reply has those in Paths that the home no longer holds.
+	QueryUpdateHolds
+	// QueryEndHolds ends all holds of the claimant. So does a QueryChanged that has a claimant.
+	QueryEndHolds
 )
+
+// Claimant returns the name under which the attempts of a task compete for names and locks. job is the key under which the
+// home serves the task's files.
+func Claimant(job Key, task uint64) string { return fmt.Sprintf("%x/%d", job[:], task) }
 
 // Claims are the premises of a command about the names for which it has competed with other processes.
 type Claims struct {
@@ -23,6 +37,9 @@ type Claims struct {
 	// Expected has the names on whose state the command has relied, each with one of the constants below, or else with
 	// the modification time of a lock in nanoseconds since 1970 by the home's clock.
 	Expected []PathValue
+	// Holds has the locks that the home has taken for the command, each with its view.HoldState.
+	Holds           []PathValue
+	SawCurrentFiles bool // see view.Claims
 }
 
 // The states in Claims.Expected.
@@ -36,8 +53,10 @@ const (
 const maxClaimantLen = 128
 
 func (claims *Claims) code(c *pack.Coder) {
-	extra := c.Open(2)
+	extra := c.Open(4)
 	c.Text(&claims.Claimant, maxClaimantLen)
 	pack.List(c, &claims.Expected, maxListLen, 3, codePathValue)
+	pack.List(c, &claims.Holds, maxListLen, 3, codePathValue)
+	c.Bool(&claims.SawCurrentFiles)
 	c.Close(extra)
 }

@@ -42,7 +42,7 @@ type MachineQuery struct {
 	Began int64       // for QueryMayChange and QueryEdits: the command's start, in Unix nanoseconds at home
 	Locks []view.Lock // for QueryLocks: the file locks that a command wants to take
 
-	Request []byte // for QueryName: a request for the name service with the socket Path
+	Request []byte // for QueryName: a request for the name service with the socket Path; otherwise a Claimant
 
 	SkipReadCheck bool // for QueryChanged: the home does not stat every cached file, which is too slow for a dialogue
 	WithSubdirs   bool // for QueryDir: the home may add the listings of subdirectories (sandbox/neighbours.go)
@@ -84,6 +84,8 @@ type QueryReply struct {
 
 	CacheFiles []string // for QueryMayChange and both verdicts: new files that the home would drop
 	MayRestart bool     // for QueryEarlyVerdict and QueryFinalVerdict: the command can restart at home
+
+	Hold view.HoldVerdict // for QueryHoldFile and QueryHoldName
 }
 
 // A DirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and
@@ -138,7 +140,7 @@ func codePath(c *pack.Coder, s *string) { c.Text(s, MaxPathLen) }
 
 // Code encodes or decodes the message.
 func (s *QueryReply) Code(c *pack.Coder) {
-	extra := c.Open(21)
+	extra := c.Open(22)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
@@ -168,6 +170,7 @@ func (s *QueryReply) Code(c *pack.Coder) {
 	c.Bool(&s.IsProjectTrail)
 	pack.List(c, &s.CacheFiles, maxListLen, 1, codePath)
 	c.Bool(&s.MayRestart)
+	c.U8((*uint8)(&s.Hold))
 	c.Close(extra)
 }
 

@@ -49,6 +49,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/carry/checkpoint"
+	"github.com/filchsched/filch/internal/carry/folder"
 	"github.com/filchsched/filch/internal/carry/machine"
 	"github.com/filchsched/filch/internal/carry/sandbox"
 	"github.com/filchsched/filch/internal/carry/wire"
@@ -368,6 +369,7 @@ func (x *Executor) execute(
 	}
 	attempt := checkpoint.Attempt{Job: r.Piece.Job.String(), Incarnation: r.Piece.Attempt.Incarnation, N: r.Piece.Attempt.N}
 	if r.From == "" && h.Carry.Away == nil {
+		folder.EndHolds(wire.Claimant(h.Carry.Key, index))
 		if b.Checkpoint != "" && x.Boxes != nil {
 			if res, ok := x.Boxes.AwaitCheckpoint(ctx, &c, sandbox.Place{Home: string(r.Piece.Job.Home), Key: h.Carry.Key, Task: index, Attempt: attempt}); !ok {
 				return res, nil

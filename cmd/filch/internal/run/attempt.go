@@ -169,6 +169,7 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 	}
 	cmd, err := c.run.buildCommand(f.row, f.commandLine)
 	if err == nil {
+		c.run.endRemoteLocks(f.row.Seq - 1)
 		err = c.run.checkpoints().beginLocally(ctx, f.row.Seq-1)
 	}
 	if err != nil {

@@ -213,6 +213,13 @@ func (x *execution) checkpoints() *runCheckpoints {
 	return x.distributor.carry.checkpoints
 }
 
+// endRemoteLocks releases the locks of earlier attempts of a row that is about to run in this process.
+func (x *execution) endRemoteLocks(index uint64) {
+	if x.distributor != nil && x.distributor.carry != nil {
+		folder.EndHolds(wire.Claimant(x.distributor.carry.runKey, index))
+	}
+}
+
 func (c *carryServer) close() {
 	if c != nil {
 		c.stop()

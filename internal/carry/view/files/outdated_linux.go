@@ -44,8 +44,10 @@ type outdatedPaths struct {
 
 // Recheck asks the home node for changes. From then on, the Moment's command is reported to Needs with ErrOutdated if it
 // uses a path that has changed, unless ignore returns true for that path. If the command may already have relied on the
-// absence of a path that now exists, Recheck returns that path. Calls must not be concurrent, but may overlap with End.
+// absence of a path that now exists, Recheck returns that path. Calls may overlap with each other and with End.
 func (m *Moment) Recheck(ctx context.Context, ignore func(path string) bool) (created string, err error) {
+	m.recheckMu.Lock()
+	defer m.recheckMu.Unlock()
 	s := m.server
 	now, err := s.Begin(ctx)
 	if err != nil {
@@ -141,7 +143,7 @@ func (s *Server) checkOutdated(c caller, at string, how access) fuse.Status {
 	if w == nil || !s.outdated.has(nil, at, how) {
 		return fuse.OK
 	}
-	if m := (*w).MomentOf(c.threadID); m == nil || !s.outdated.has(m, at, how) || (*w).HasOwnFile(c.threadID, at) {
+	if m := (*w).MomentOf(c.threadID); m == nil || !s.outdated.has(m, at, how) || (*w).MayUseOutdated(c.threadID, at) {
 		return fuse.OK
 	}
 	if c.currentPathSyscall().flags&(unix.O_APPEND|unix.O_TRUNC|unix.O_ACCMODE) == unix.O_APPEND|unix.O_WRONLY {

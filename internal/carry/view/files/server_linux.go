@@ -141,6 +141,7 @@ func (s *Server) stopReading() {
 type Moment struct {
 	server     *Server
 	treeMoment *tree.Moment
+	recheckMu  sync.Mutex
 	generation int // the tree.Tree.Generation at Begin, or at the latest Recheck
 
 	misses   map[tree.Stale]bool // see outdatedPaths.cachedMisses; outdatedPaths.mu guards this and hasEnded

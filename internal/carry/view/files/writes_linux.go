@@ -43,8 +43,9 @@ type Watcher interface {
 	MovesDeep(thread uint32, path string)
 	// MomentOf returns the Moment of a thread's command, or nil if that is not known.
 	MomentOf(thread uint32) *Moment
-	// HasOwnFile reports whether a thread's command has written or deleted the file at a path.
-	HasOwnFile(thread uint32, path string) bool
+	// MayUseOutdated reports whether a thread may use a path that Recheck has found to have changed, for example because
+	// its command has its own version.
+	MayUseOutdated(thread uint32, path string) bool
 }
 
 // A RewriteWatcher is a Watcher that also wants to know whether a command has done more to a file than append to it.
