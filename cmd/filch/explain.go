@@ -58,6 +58,8 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				switch s := selector.Parse(args[0]); {
 				case resolveErr != nil && (cli.IsNodeUnavailable(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.HasTaskSuffix && s.SingleJobRef() == ""):
 					return resolveErr
+				case errors.Is(resolveErr, selector.ErrOwnerUnknown):
+					return resolveErr
 				case errors.Is(resolveErr, selector.ErrUnknownName):
 					return fmt.Errorf(`%w; name a task of a run as RUN/NUMBER, and find the run with "filch jobs --runs"`, resolveErr)
 				case resolveErr == nil && !job.HasTaskSuffix:

@@ -337,6 +337,13 @@ func (c *Client) Continue(ctx context.Context, id string) (Job, error) {
 
 // Retry resubmits finished tasks of a job as a new job, and returns the new job.
 func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, error) {
+	members, err := c.Members(ctx)
+	if err != nil {
+		return Job{}, err
+	}
+	if err := CheckHome(members, homeOf(id)); err != nil {
+		return Job{}, err
+	}
 	q := url.Values{}
 	if len(which.Tasks) > 0 {
 		q.Set("tasks", which.Tasks.String())

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -34,6 +35,13 @@ func (m *Member) Release() interop.Relation {
 		return interop.TooOld // a node knows its own record, so it is from before features were listed
 	}
 	return interop.With(m.Features)
+}
+
+// CheckHome returns an error if the queried node, or the member with the ID or name home, has another protocol number than
+// this program, and therefore cannot get a new job from it.
+func CheckHome(members []Member, home string) error {
+	self, member := MemberNamed(members, ""), MemberNamed(members, home)
+	return cmp.Or(self.Release().OwnNodeErr(), member.Release().HomeErr(member.Name))
 }
 
 // MemberNamed returns the member with the given ID or name, or the queried node itself if name is "". It prefers a

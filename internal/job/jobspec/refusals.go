@@ -1,7 +1,6 @@
 package jobspec
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -45,6 +44,5 @@ func (c *compilation) checkReplicas() error {
 
 // checkHandlers refuses a job if this machine's node or the job's home node has another protocol number than this program.
 func (c *compilation) checkHandlers() error {
-	self, home := control.MemberNamed(c.facts.Members, ""), control.MemberNamed(c.facts.Members, c.facts.Home)
-	return cmp.Or(self.Release().OwnNodeErr(), home.Release().HomeErr(home.Name))
+	return control.CheckHome(c.facts.Members, c.facts.Home)
 }

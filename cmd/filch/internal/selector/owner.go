@@ -2,11 +2,14 @@ package selector
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/internal/control"
+	"github.com/filchsched/filch/internal/job/copies"
 )
 
 // A caller is the user whose jobs "last" and names select.
@@ -88,4 +91,31 @@ func (c caller) all(fromHere []control.Job) []control.Job {
 func othersJobError(word, node string, j *control.Job) error {
 	return fmt.Errorf("%s: you have no such job, and job %s belongs to %s, not to you: give that ID to select it",
 		word, render.WithNodePrefix(node, render.ListedJobRef(j)), render.Sanitize(cmp.Or(j.User, "another user")))
+}
+
+// ErrOwnerUnknown is wrapped by the error for a selector that an outdated node would answer with another meaning.
+var ErrOwnerUnknown = errors.New("could select another user's job")
+
+// checkReleases returns an error if word depends on who has submitted which job, and a node with another protocol number has
+// provided that information. match is the job that word seems to select, or nil. Call it after jobsFromHere.
+func (r *Resolver) checkReleases(ctx context.Context, word string, match *control.Job) error {
+	isListedByPeer := match != nil && !slices.ContainsFunc(r.fromHere, func(j control.Job) bool { return j.ID == match.ID })
+	if r.caller.user != "" && !isListedByPeer {
+		return nil // a large cluster's list of members is long
+	}
+	members, err := r.client.Members(ctx)
+	if err != nil {
+		return err
+	}
+	self := control.MemberNamed(members, "")
+	list, err := "filch jobs", self.Release().OwnNodeErr()
+	if err == nil && isListedByPeer {
+		home := control.MemberNamed(members, copies.HomeOf(match.ID))
+		name := render.Sanitize(home.Name)
+		list, err = "filch jobs --home "+name, home.Release().Err(name)
+	}
+	if err != nil {
+		return fmt.Errorf("%q %w, because %w; until then, give an ID that %q lists", word, ErrOwnerUnknown, err, list)
+	}
+	return nil
 }

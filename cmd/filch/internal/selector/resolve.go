@@ -125,6 +125,9 @@ func (r *Resolver) match(ctx context.Context, word string, states States) (all [
 		return nil, err
 	}
 	if name != "" {
+		if err := r.checkReleases(ctx, word, &j); err != nil {
+			return nil, err
+		}
 		if j.State == "" && len(states) > 0 {
 			return nil, fmt.Errorf("%s: the job's state is unknown, because its home node does not answer: omit --state", name)
 		}
@@ -258,7 +261,10 @@ func (r *Resolver) fetchJobs(ctx context.Context, s *Selector) ([]control.Job, e
 	}
 	if s.JobSpec == "all" && s.Node == "" {
 		jobs, err := r.jobsFromHere(ctx)
-		return r.caller.all(jobs), err
+		if err != nil {
+			return nil, err
+		}
+		return r.caller.all(jobs), r.checkReleases(ctx, s.text, nil)
 	}
 	jobs, err := r.jobsAt(ctx, s.Node)
 	if err != nil {
@@ -277,7 +283,7 @@ func (r *Resolver) findLast(ctx context.Context, s *Selector) ([]control.Job, er
 		return nil, err
 	}
 	if j, ok := r.caller.newest(jobs, anyJob); ok {
-		return []control.Job{j}, nil
+		return []control.Job{j}, r.checkReleases(ctx, s.text, &j)
 	}
 	var anyone caller
 	if j, ok := anyone.newest(jobs, anyJob); ok {
@@ -311,6 +317,9 @@ func ResolveSent(ctx context.Context, client *control.Client, word string) (stri
 	}
 	r := NewResolver(client)
 	jobs, err := r.jobsFromHere(ctx)
+	if err == nil {
+		err = r.checkReleases(ctx, word, nil)
+	}
 	if j, ok := r.caller.newestNamed(slices.DeleteFunc(jobs, func(j control.Job) bool { return j.Home == "" }), word); ok {
 		word = j.ID
 	}
