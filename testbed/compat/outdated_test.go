@@ -126,3 +126,58 @@ func TestANodeBeforeD14b83eeGetsNoWork(t *testing.T) {
 		}
 	})
 }
+
+// TestAnOutdatedNodeSelectsAndRetriesNoJob uses this tree's program beside a node of a release, which does not say whose jobs it
+// lists, and then through an upgraded node.
+func TestAnOutdatedNodeSelectsAndRetriesNoJob(t *testing.T) {
+	t.Parallel()
+	forEachSupported(t, func(t *testing.T, r release) {
+		const ambiguous, outdated = "could select another user's job", "runs an older release of filch"
+		released, current := r.build(t), thisTree(t)
+		old := released.up(t, "old", dataDir(t), "")
+		new := current.up(t, "new", dataDir(t), old.join)
+		assemble(t, old, new)
+		job := released.must(t, old, "submit", "--name", "train", "--local", "false")
+		released.command(t, old, "wait", job)
+		for _, line := range []string{"cancel last", "cancel train", "cancel all", "wait last", "logs train/0", "explain last", "fetch train"} {
+			current.expect(t, old, line, false, ambiguous, outdated, `"filch jobs"`)
+		}
+		for _, line := range []string{"cancel old/last", "logs old/train"} {
+			current.expect(t, new, line, false, ambiguous, "old "+outdated, `"filch jobs --home old"`)
+		}
+		for _, beside := range []*process{old, new} {
+			current.expect(t, beside, "retry "+job, false, outdated, `"filch upgrade"`)
+			current.expect(t, beside, "jobs --home old", true, "train")
+			current.expect(t, beside, "jobs old/all", true, "train")
+			current.expect(t, beside, "cancel "+job, true)
+		}
+	})
+}
+
+// TestACommandFailsIfAnOutdatedNodeDeletesItsFiles writes to ~ on a device of d14b83ee, which has no lasting directory.
+func TestACommandFailsIfAnOutdatedNodeDeletesItsFiles(t *testing.T) {
+	t.Parallel()
+	forEachSupported(t, func(t *testing.T, r release) {
+		if !strings.HasPrefix(r.commit, "d14b83ee") {
+			return
+		}
+		released, current := r.build(t), thisTree(t)
+		old := released.up(t, "old", dataDir(t), "")
+		new := current.up(t, "new", dataDir(t), old.join)
+		assemble(t, old, new)
+		for _, script := range []string{
+			`"$0" run --each --on old 'echo printed; touch ~/FILE'`,
+			`"$0" exec --anywhere --on old sh -c 'echo printed; touch FILE'`,
+			`job=$("$0" submit --each --on old 'echo printed; touch ~/FILE'); "$0" wait "$job"; code=$?; "$0" logs "$job"; exit $code`,
+		} {
+			got := current.inShell(t, new, script)
+			if all := got.out + got.errs; got.code == 0 || !strings.Contains(all, "printed") || !strings.Contains(all, "old has deleted the files") {
+				t.Errorf("%s: %+v, want a failure with the command's output and the cause", script, got)
+			}
+			script = strings.ReplaceAll(script, "touch", "! test -e")
+			if got := current.inShell(t, new, script); got.code != 0 {
+				t.Errorf("%s: %+v, want a success", script, got)
+			}
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/internal/base/cause"
 	"github.com/filchsched/filch/internal/base/interop"
+	"github.com/filchsched/filch/internal/job/command"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -100,7 +101,8 @@ func (g *Gate) checkRelease(p protocol.ID, other peer.ID) error {
 // Incoming implements steal.Gate. It marks the offers of peers with another number, so that these get only plain commands.
 //
 // Release d14b83ee has no gate, and considers any peer for its functions and shared directories. Incoming and Outgoing make it
-// pass this node over, and refuse such tasks if they arrive anyway.
+// pass this node over, and refuse such tasks if they arrive anyway. That release also reports a command as successful after it
+// has deleted the command's files, which Incoming corrects before the scheduler acts on the outcome.
 func (g *Gate) Incoming(event core.Event) core.Event {
 	switch e := event.(type) {
 	case core.Proved:
@@ -117,6 +119,10 @@ func (g *Gate) Incoming(event core.Event) core.Event {
 		case core.Grant:
 			if g.differs(e.From) {
 				refuseAllButPlain(m.Parts)
+			}
+		case core.Report:
+			for k := range m.Outcomes {
+				command.FailIfFilesWereDeleted(&m.Outcomes[k])
 			}
 		}
 	}
