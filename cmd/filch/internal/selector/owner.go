@@ -99,7 +99,8 @@ var ErrOwnerUnknown = errors.New("could select another user's job")
 // checkReleases returns an error if word depends on who has submitted which job, and a node with another protocol number has
 // provided that information. match is the job that word seems to select, or nil. Call it after jobsFromHere.
 func (r *Resolver) checkReleases(ctx context.Context, word string, match *control.Job) error {
-	isListedByPeer := match != nil && !slices.ContainsFunc(r.fromHere, func(j control.Job) bool { return j.ID == match.ID })
+	isLocalMatch := func(j control.Job) bool { return j.ID == match.ID && j.Home == "" }
+	isListedByPeer := match != nil && !r.caller.isSent[match.ID] && !slices.ContainsFunc(r.fromHere, isLocalMatch)
 	if r.caller.user != "" && !isListedByPeer {
 		return nil // a large cluster's list of members is long
 	}
