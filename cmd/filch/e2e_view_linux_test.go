@@ -103,6 +103,24 @@ func TestACommandSeesItsHome(t *testing.T) {
 			}
 		}
 	}
+	// A command that may not restart at home names the flag for a secret, and that flag helps.
+	for name, text := range map[string]string{"prod.env": "DB=1\n", "reads-env": "cat prod.env\n"} {
+		if err := os.WriteFile(filepath.Join(project, "src", name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for script, file := range map[string]string{"reads-env": project + "/src/prod.env", "reads-key": user + "/.ssh/id_x"} {
+		for _, flags := range [][]string{nil, {"--allow-read", file}} {
+			c := filch(t, append(append([]string{"run", "--carry", "--on", "peer"}, flags...), "sh "+script+" #", ":::", "1")...)
+			c = withoutNodeEnv(c, "FILCH_SOCKET="+home.socket, "HOME="+user)
+			c.Dir = filepath.Join(project, "src")
+			_, errs, code := finish(t, c)
+			isAdvised := strings.Contains(errs, "usually holds a secret; if you mean to share this one file, use --allow-read "+file)
+			if mustFail := flags == nil; isAdvised != mustFail || (code != 0) != mustFail {
+				t.Errorf("%s with %q: exit %d: %s", script, flags, code, errs)
+			}
+		}
+	}
 	// Only the peer has nodetool, so that command runs in directory mode.
 	for script, mayRun := range map[string]bool{"sh reads-notes": true, "echo changed >~/notes": false, "nodetool >v.h": false} {
 		c := filch(t, "run", "--on", "peer", "--allow-read", "~/notes", "--allow-read", "v.h", script+" #", ":::", "1")

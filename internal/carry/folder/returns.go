@@ -47,6 +47,9 @@ func (f *Folder) answerSendBackReport(l *wire.MachineQuery, w *bufio.Writer) err
 		_, unmet := m.AdviseState(back.Needs) // a peer can word only the advice about the other flags
 		answer.Paths = m.Advise(unmet)
 		answer.Missing = len(answer.Paths) == 0
+		if answer.Missing && slices.Contains(unmet, machine.Need{Path: l.Path}) && m.IsShareableSecret(l.Path) {
+			answer.Paths = []string{l.Path} // together with Missing, this names a secret
+		}
 	} else if s := f.servedSnapshot(); s != nil {
 		for _, need := range back.Needs {
 			at := path.Join("/", need.Path)

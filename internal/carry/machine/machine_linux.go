@@ -243,6 +243,18 @@ func (m *Machine) IsPrivate(at string) bool {
 	return m.scope.isSecret(at) || m.scope.isTooBroad(at)
 }
 
+// IsShareableSecret reports whether a file is withheld only because it seems to hold a secret, so that --allow-read would share
+// it. The files of a node's data directory do not count.
+func (m *Machine) IsShareableSecret(at string) bool {
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
+	s := m.scope
+	if !path.IsAbs(at) || isDirectory(at) || s.isExcluded(at) || enclosingDir(s.dataDirs, at) != "" {
+		return false
+	}
+	return (s.isSecret(at) || s.fileHasSecret(at)) && s.newSecretSearch(&m.searches).satisfies(at, Need{Path: at})
+}
+
 // allowLinkTargets lets members read the targets of the project's symbolic links. It does its work once, and must be
 // called before the first result is applied, so that results cannot extend the readable files.
 func (m *Machine) allowLinkTargets() {

@@ -113,6 +113,9 @@ func (*Machine) Root() *Root { return nil }
 // IsPrivate returns true.
 func (*Machine) IsPrivate(string) bool { return true }
 
+// IsShareableSecret returns false.
+func (*Machine) IsShareableSecret(string) bool { return false }
+
 // WasRead does nothing.
 func (*Machine) WasRead(string) {}
 

@@ -79,6 +79,7 @@ type withheldError struct {
 	changes      []string // the paths that the command wanted to change
 	likelyPaths  []string // further paths that the command would probably have needed; see likelyWithheldPaths
 	advisedPaths []string // the paths that the home advises to share, quoted for a shell
+	isSecret     bool     // the home withholds readPath because it seems to hold a secret, and advises nothing
 }
 
 func (e *withheldError) Error() string {
@@ -90,6 +91,9 @@ func (e *withheldError) split() (why, advice string) {
 	why, flag, effect := e.readPath, readFlag, adviceReadSuffix
 	if len(e.changes) > 0 {
 		why, flag, effect = cmp.Or(e.readPath, "the right to change "+e.changes[0]), writeFlag, adviceChangeSuffix
+	}
+	if e.isSecret {
+		return e.readPath + ", which is withheld because such a file usually holds a secret", "; if you mean to share this one file, use" + readFlag + wire.ShellWord(e.readPath)
 	}
 	if len(e.advisedPaths) == 0 {
 		return why, ""
@@ -172,7 +176,11 @@ func (s *Sandboxes) reportSendBack(ctx context.Context, at Place, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sendBackReportTimeout)
 	defer cancel()
 	answer, err := s.askOwnJob(ctx, &at, l)
-	if needs == nil || err != nil || answer.Missing {
+	if needs == nil || err != nil {
+		return
+	}
+	if answer.Missing {
+		needs.isSecret = slices.Contains(answer.Paths, needs.readPath)
 		return
 	}
 	for _, at := range answer.Paths {
