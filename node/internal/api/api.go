@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -77,6 +78,9 @@ func (a *Backend) Members(ctx context.Context) ([]control.Member, error) {
 	members := a.members.Named(ctx)
 	if len(members) > 0 { // the node is ready
 		a.parts.Recorder.AddGauges(members)
+		if i := slices.IndexFunc(members, func(m control.Member) bool { return m.Self }); i >= 0 {
+			members[i].Cordoned = a.parts.IsCordoned() // gossip learns of a change up to a second later
+		}
 		if a.parts.Roster != nil {
 			a.parts.Roster.MarkRemoved(members)
 		}

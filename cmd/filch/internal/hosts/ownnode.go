@@ -16,8 +16,8 @@ import (
 // This file is the last step of "filch upgrade", which gives this machine's own node the new release.
 
 // upgradeOwnNode restarts this machine's node if it runs another release and "filch add" has started it. Otherwise it prints
-// that step. isClusterUpgraded is false if the node would be cut off from machines that keep its release.
-func (u *upgradeOptions) upgradeOwnNode(ctx context.Context, r *progressReport, isClusterUpgraded bool) {
+// that step. remainingStep is the result of stepBeforeOwnNode.
+func (u *upgradeOptions) upgradeOwnNode(ctx context.Context, r *progressReport, remainingStep string) {
 	local := new(cli.LocalNode)
 	client, err := local.FindRunning(ctx)
 	if err != nil {
@@ -38,13 +38,27 @@ func (u *upgradeOptions) upgradeOwnNode(ctx context.Context, r *progressReport, 
 	switch {
 	case !background.CanRestart([]string{client.Socket()}):
 		r.printNotice("this machine's node", outdated+`: restart its service, or run "filch leave" and then "filch up" with the same flags as before`)
-	case !isClusterUpgraded:
-		r.printNotice("this machine's node", outdated+`: run "filch upgrade" without a host, which restarts it after the other machines`)
+	case remainingStep != "":
+		r.printNotice("this machine's node", outdated+": "+remainingStep+", which restarts it after the other machines")
 	default:
 		u.announce()
 		err := restartOwnNode(ctx, client, node, r)
 		r.printResult(node.Name, err, "restarted with this release")
 	}
+}
+
+// stepBeforeOwnNode returns what the user must do so that a restart does not cut this machine's node off from machines that keep
+// its release, or "" if nothing remains. hasFailed reports that the upgrade has stopped at a machine, or has succeeded on none.
+func stepBeforeOwnNode(hasFailed, hasLeftOutMachines bool) string {
+	switch {
+	case hasFailed && hasLeftOutMachines:
+		return `solve the problem above, and then run "filch upgrade" without a host`
+	case hasFailed:
+		return `solve the problem above, and then repeat "filch upgrade"`
+	case hasLeftOutMachines:
+		return `run "filch upgrade" without a host`
+	}
+	return ""
 }
 
 // runsThisBinary reports whether a node of this machine has this program's release. Different builds may have the same

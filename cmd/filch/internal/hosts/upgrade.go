@@ -95,7 +95,7 @@ func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out
 	}
 	if !u.rollBack {
 		isLeftOut := func(h addedHost) bool { return !slices.Contains(targets, h.target) }
-		u.upgradeOwnNode(ctx, r, isAnyUpgraded && failed == "" && !slices.ContainsFunc(added, isLeftOut))
+		u.upgradeOwnNode(ctx, r, stepBeforeOwnNode(!isAnyUpgraded || failed != "", slices.ContainsFunc(added, isLeftOut)))
 	}
 	return r.close()
 }
