@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/filchsched/filch/internal/base/interop"
 	"github.com/filchsched/filch/internal/control"
 	"github.com/filchsched/filch/internal/job/command"
 	"github.com/filchsched/filch/internal/job/copies"
@@ -166,5 +167,20 @@ func TestOnlyAFullRoundForgetsADormantWatch(t *testing.T) {
 	f.forgetWatches(nil, true)
 	if len(f.watches) != 0 {
 		t.Errorf("after a full round without orphans, the watches are %v, want none", f.watches)
+	}
+}
+
+// TestNoTakeoverIsPromisedAcrossProtocolNumbers checks that only replicas with the same number count as a majority.
+func TestNoTakeoverIsPromisedAcrossProtocolNumbers(t *testing.T) {
+	var members []control.Member
+	for _, id := range []string{"1", "2", "3"} {
+		members = append(members, control.Member{ID: "new" + id, Features: interop.Features()},
+			control.Member{ID: "old" + id, Name: "old" + id, Features: []string{"withheld-input"}})
+	}
+	for keepers, isPrevented := range map[string]bool{"new1 new2": false, "new1 old1": true, "new1 new2 new3 old1": false, "new1 old1 old2 old3": false} {
+		obstacle := releaseObstacle(strings.Fields(keepers), members)
+		if strings.Contains(obstacle, "upgrade old1") != isPrevented {
+			t.Errorf("with replicas on %s, the obstacle is %q", keepers, obstacle)
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/internal/control"
 	"github.com/filchsched/filch/internal/job/copies"
+	"github.com/filchsched/filch/internal/job/copies/succession"
 	"github.com/filchsched/filch/internal/job/fit"
 )
 
@@ -221,7 +222,25 @@ func (f *Replicas) Outlook(name string) (text string, isMoving bool) {
 	case s.Delay == 0:
 		return "", false
 	}
-	return describeWait(s.Delay, s.Obstacle), s.Obstacle == ""
+	obstacle := cmp.Or(s.Obstacle, releaseObstacle(s.Keepers, f.Members()))
+	return describeWait(s.Delay, obstacle), obstacle == ""
+}
+
+// releaseObstacle explains why a job's replicas cannot take it over, if too few of them have the same protocol number. Otherwise
+// it returns "". Unlike sighting.Obstacle, this is known before the first attempt.
+func releaseObstacle(keepers []string, members []control.Member) string {
+	var reasons []string
+	for _, id := range keepers {
+		m := control.MemberNamed(members, id)
+		if err := m.Release().Err(m.Name); err != nil {
+			reasons = append(reasons, err.Error())
+		}
+	}
+	largerGroup := max(len(reasons), len(keepers)-len(reasons))
+	if len(reasons) == 0 || succession.CanTakeOver(len(keepers), largerGroup) {
+		return ""
+	}
+	return tooFewReplicasError(reasons).Error()
 }
 
 // Want tells the replicas of a job that a user cannot reach it, so that they take it over even if it has finished.
