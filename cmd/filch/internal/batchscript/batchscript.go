@@ -86,7 +86,7 @@ func (c *Checker) checkScript(s script) error {
 	}
 	if prefix := firstDirective(s.readHead()); prefix != "" {
 		verdict = fmt.Errorf("%s has %s lines, which filch does not obey: replace them with flags such as --cores, --mem and --timeout, "+
-			`and pass the index of an array task as an argument ("$1", with ::: 1 2 3), because variables such as $SLURM_ARRAY_TASK_ID are not set`, s.name, prefix)
+			`and pass the index of an array task as an argument ("$1", with ::: 1 2 3), because variables such as $%s are not set`, s.name, prefix, indexVariable(prefix))
 	}
 	if c.verdicts == nil || len(c.verdicts) >= maxCachedFiles {
 		c.verdicts = make(map[script]error)
@@ -134,9 +134,25 @@ func firstDirective(text string) string {
 		case len(fields) == 0:
 		case !strings.HasPrefix(fields[0], "#"):
 			return ""
-		case len(fields) > 1 && slices.Contains([]string{"#SBATCH", "#PBS", "#BSUB", "#$"}, fields[0]) && fields[1][0] == '-':
+		case len(fields) > 1 && indexVariable(fields[0]) != "" && fields[1][0] == '-':
 			return fields[0]
 		}
+	}
+	return ""
+}
+
+// indexVariable returns the variable with the index of an array task under the scheduler whose directives begin with prefix,
+// or "" if there is no such scheduler.
+func indexVariable(prefix string) string {
+	switch prefix {
+	case "#SBATCH":
+		return "SLURM_ARRAY_TASK_ID"
+	case "#PBS":
+		return "PBS_ARRAY_INDEX"
+	case "#BSUB":
+		return "LSB_JOBINDEX"
+	case "#$":
+		return "SGE_TASK_ID"
 	}
 	return ""
 }

@@ -3,6 +3,7 @@ package batchscript
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/filchsched/filch/testbed/steady"
@@ -48,8 +49,8 @@ func TestOnlyACommandThatRunsABatchScriptIsRefused(t *testing.T) {
 			t.Errorf("%s: the error is %v", line, err)
 		}
 	}
-	if checker.Check(dir, []string{"python3.11", "sub/a b.sh"}, "") == nil {
-		t.Error("a command without a shell is not refused")
+	if err := checker.Check(dir, []string{"python3.11", "sub/a b.sh"}, ""); err == nil || !strings.Contains(err.Error(), "$PBS_ARRAY_INDEX") {
+		t.Errorf("for a command without a shell and a script for PBS, the error is %v", err)
 	}
 }
 
