@@ -42,6 +42,8 @@ func TestRetryFailedRepeatsATaskAsItRanOrRefuses(t *testing.T) {
 		{script: run + `--anywhere` + fails + `::: 1` + retry + `--anywhere` + code, want: "255", says: "--resume-failed"},
 		{script: run + `--anywhere --on n1 'echo {}; false' ::: x` + retry + code + retry + `--anywhere --on n1`, want: "255,x,x", says: "--anywhere --on n1"},
 		{script: `echo 'echo $A; false' >s.sh; A=1 ` + run + `sh s.sh ::: 1` + retry + code + `; export A=2` + retry, want: "1,2,255", says: "the variable A"},
+		{script: `A=1 ` + run + `'echo "<$A>"; false' ::: 1` + retry + `--env A=`, want: "<1>,<>"},
+		{script: `export XDG_CACHE_HOME=$PWD; ` + run + fails + `::: 1; sed -i '/^"environment"/d' filch/failed-tasks/*` + retry + code, want: "255", says: "no record of the variables"},
 		{script: run + `--env A=1` + fails + `::: 1` + retry + code, want: "255", says: "--env A="},
 		{script: `printf '1\t:\t1.0\t1.0\t0\t0\t1\t0\techo foreign\n' >log` + retry + code + retry + `--workdir .`, want: "255,foreign", says: "--workdir ."},
 	})
@@ -86,4 +88,11 @@ func TestATaskKeepsItsDirectoryAndItsFiles(t *testing.T) {
 		{script: `touch a; filch run --transferfile {} echo ::: a b; echo $?`, want: "1,a", says: `"b", does not exist`},
 		{script: `seq 9 | filch run --pipe --halt now,fail=10% cat; echo $?`, want: "255", says: "--total-jobs"},
 	})
+}
+
+// TestANodeListsItsOwnCordonAtOnce asks sooner than the node reports its load to gossip.
+func TestANodeListsItsOwnCordonAtOnce(t *testing.T) {
+	const count = `$(filch nodes | grep -c cordoned)`
+	script := `filch cordon >/dev/null; first=` + count + `; filch uncordon >/dev/null; echo "$first then ` + count + `"`
+	checkMeaning(t, startCluster(t, 1)[0], []meaningCase{{script: script, want: "1 then 0"}})
 }

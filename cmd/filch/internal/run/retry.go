@@ -54,9 +54,10 @@ func (p *runPlan) restoreTasks(rows *retryFeed) (dirOf func(parallel.Row) string
 	for _, seq := range rows.seqs {
 		keys = append(keys, rows.failed[seq].key)
 	}
-	records, ownFlags := loadTaskRecords(keys), o.describeTasks("").flags
+	records, environments := loadTaskRecords(keys)
+	ownFlags := o.describeTasks("").flags
 	dirs, runDir, hasOwnDirs := make(map[uint64]string), "", false
-	unset := unsetVariables{given: secretenv.Names(o.job.Env), finders: make(map[taskEnvironment]*secretenv.Finder)}
+	unset := newUnsetVariables(environments, secretenv.Names(o.job.Env))
 	for _, seq := range rows.seqs {
 		entry := rows.failed[seq]
 		record := records[entry.key]
@@ -70,8 +71,8 @@ func (p *runPlan) restoreTasks(rows *retryFeed) (dirOf func(parallel.Row) string
 		if err != nil {
 			return nil, err
 		}
-		if name := unset.finderFor(entry, record).Find(command); name != "" {
-			return nil, fmt.Errorf("task %d uses the variable %s, which is no longer set: set it again, or add --env %[2]s= for an empty value", seq, name)
+		if err := unset.check(entry, record, command); err != nil {
+			return nil, fmt.Errorf("task %d %w", seq, err)
 		}
 		runDir, dirs[seq] = cmp.Or(runDir, record.runDir), record.dir
 		hasOwnDirs = hasOwnDirs || record.dir != runDir
@@ -90,33 +91,44 @@ func (p *runPlan) restoreTasks(rows *retryFeed) (dirOf func(parallel.Row) string
 
 // unsetVariables finds the variables that failed tasks had, and that this run lacks.
 type unsetVariables struct {
-	given   []string // the names of --env
-	finders map[taskEnvironment]*secretenv.Finder
+	names map[taskRecordKey][]string // for each environmentRecord
+
+	// finder is reused while the tasks have the same environment and directory. A run may have a directory for each task.
+	finder      *secretenv.Finder
+	environment taskRecordKey
+	dir         string
 }
 
-// A taskEnvironment identifies the stored names of a task's variables, and the directory of its scripts.
-type taskEnvironment struct {
-	names taskRecordKey
-	dir   string
+// newUnsetVariables compares the stored environments with that of this process and the names of --env, which are in given.
+func newUnsetVariables(environments map[taskRecordKey]*environmentRecord, given []string) *unsetVariables {
+	u := &unsetVariables{names: make(map[taskRecordKey][]string)}
+	for key, environment := range environments {
+		u.names[key] = slices.DeleteFunc(environment.names, func(name string) bool {
+			_, isSet := os.LookupEnv(name)
+			return isSet || slices.Contains(given, name) || name == "_" || name == "OLDPWD"
+		})
+	}
+	return u
 }
 
-// finderFor returns a Finder for the unset variables of a task.
-func (u *unsetVariables) finderFor(entry failedEntry, record *taskRecord) *secretenv.Finder {
-	env := taskEnvironment{taskRecordKey{entry.key.day, record.variables}, record.runDir}
-	if u.finders[env] == nil {
-		var names []string
-		if stored := loadTaskRecords([]taskRecordKey{env.names})[env.names]; stored != nil {
-			names = slices.DeleteFunc(stored.flags, func(name string) bool {
-				_, isSet := os.LookupEnv(name)
-				return isSet || slices.Contains(u.given, name) || name == "_" || name == "OLDPWD"
-			})
-		}
-		u.finders[env] = secretenv.NewFinder(names, env.dir, os.Environ())
+// check returns an error if the command of a task uses an unset variable, or if the names of its variables are lost. The text
+// of an error continues the name of the task.
+func (u *unsetVariables) check(entry failedEntry, record *taskRecord, command string) error {
+	environment := taskRecordKey{entry.key.day, record.variables}
+	names, isStored := u.names[environment]
+	if !isStored && record.variables != "" { // without any record, the user has vouched for the task with --workdir
+		return errors.New("has no record of the variables with which it ran: " + resumeAdvice)
 	}
-	if record.dir != env.dir {
-		return u.finders[env].In(record.dir)
+	if len(names) == 0 {
+		return nil
 	}
-	return u.finders[env]
+	if environment != u.environment || record.dir != u.dir {
+		u.finder, u.environment, u.dir = secretenv.NewFinder(names, record.dir, os.Environ()), environment, record.dir
+	}
+	if name := u.finder.Find(command); name != "" {
+		return fmt.Errorf("uses the variable %s, which is no longer set: set it again, or add --env %[1]s= for an empty value", name)
+	}
+	return nil
 }
 
 // localRunFlag is the one flag of a taskRecord that --retry-failed adds by itself.
@@ -237,7 +249,7 @@ func (x *execution) recordFailure(row parallel.Row, entry parallel.Entry) {
 	}
 	key := taskRecordKeyOf(entry)
 	record.variables = saveVariableNames(key.day)
-	saveTaskRecord(key, &record)
+	saveRecord(key.day, record.line(key.hash))
 }
 
 // A retryFeed is the feed for --retry-failed. It yields the commands that a job log lists as failed, with their

@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,14 +28,23 @@ type taskRecord struct {
 	runDir   string   // the absolute directory of the run; "" with --anywhere
 	dir      string   // the absolute directory of the task; "" with --anywhere
 	flags    []string // the flags that have chosen the task's machine or variables, such as "--on n2"
-	// variables is the hash of a further record of the same day, whose flags are the names in the run's environment.
+	// variables is the hash of the run's environmentRecord, which is stored on the same day.
 	variables string
 }
+
+// An environmentRecord has the names of a run's variables. It has no values, because they may be secrets.
+type environmentRecord struct{ names []string }
+
+// These words begin the lines of the two kinds of record. The second field is the record's hash.
+const (
+	taskKind        = "task"
+	environmentKind = "environment"
+)
 
 // taskRecordLifetime is how long the records of a day are kept.
 const taskRecordLifetime = 90 * 24 * time.Hour
 
-// A taskRecordKey identifies the record of an entry in a job log.
+// A taskRecordKey identifies the record of an entry in a job log, or an environmentRecord.
 type taskRecordKey struct{ day, hash string }
 
 func taskRecordKeyOf(e parallel.Entry) taskRecordKey {
@@ -44,32 +52,45 @@ func taskRecordKeyOf(e parallel.Entry) taskRecordKey {
 	return taskRecordKey{e.Start.UTC().Format(time.DateOnly), hex.EncodeToString(sum[:16])}
 }
 
-// line returns the stored form of r, which is a line of quoted fields.
+// line returns the stored form of r.
 func (r *taskRecord) line(hash string) string {
-	fields := slices.Concat([]string{hash, r.obstacle, r.runDir, r.dir, r.variables}, r.flags, []string{endOfRecord})
-	for i, field := range fields {
-		fields[i] = strconv.Quote(field)
-	}
-	return strings.Join(fields, "\t") + "\n"
+	return joinRecord(append([]string{taskKind, hash, r.obstacle, r.runDir, r.dir, r.variables}, r.flags...))
+}
+
+// line returns the stored form of r.
+func (r *environmentRecord) line(hash string) string {
+	return joinRecord(append([]string{environmentKind, hash}, r.names...))
 }
 
 // endOfRecord is the last field of a line, which tells it from a line that a full disk has cut off.
 const endOfRecord = "."
 
-// parseTaskRecord is the inverse of taskRecord.line. It returns nil for a damaged line.
-func parseTaskRecord(line string) (hash string, r *taskRecord) {
-	fields := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+// joinRecord returns a line of quoted fields.
+func joinRecord(fields []string) string {
+	var line []byte
+	for _, field := range fields {
+		line = append(strconv.AppendQuote(line, field), '\t')
+	}
+	return string(line) + endOfRecord + "\n"
+}
+
+// parseRecord is the inverse of the methods named line. record is a *taskRecord or an *environmentRecord, or nil for a damaged line.
+func parseRecord(line string) (hash string, record any) {
+	line, isComplete := strings.CutSuffix(strings.TrimSuffix(line, "\n"), "\t"+endOfRecord)
+	fields := strings.Split(line, "\t")
 	for i, field := range fields {
 		var err error
-		if fields[i], err = strconv.Unquote(field); err != nil {
+		if fields[i], err = strconv.Unquote(field); err != nil || !isComplete {
 			return "", nil
 		}
 	}
-	last := len(fields) - 1
-	if last < 5 || fields[last] != endOfRecord {
-		return "", nil
+	switch {
+	case fields[0] == taskKind && len(fields) >= 6:
+		return fields[1], &taskRecord{obstacle: fields[2], runDir: fields[3], dir: fields[4], variables: fields[5], flags: fields[6:]}
+	case fields[0] == environmentKind && len(fields) >= 2:
+		return fields[1], &environmentRecord{names: fields[2:]}
 	}
-	return fields[0], &taskRecord{obstacle: fields[1], runDir: fields[2], dir: fields[3], variables: fields[4], flags: fields[5:last]}
+	return "", nil
 }
 
 func taskRecordsDir() (string, error) {
@@ -77,15 +98,15 @@ func taskRecordsDir() (string, error) {
 	return filepath.Join(cache, "filch", "failed-tasks"), err
 }
 
-// saveTaskRecord stores the record of a failed task. It may be called concurrently, also by several processes.
-func saveTaskRecord(key taskRecordKey, r *taskRecord) {
+// saveRecord appends the line of a record to the file of a day. It may be called concurrently, also by several processes.
+func saveRecord(day, line string) {
 	dir, err := taskRecordsDir()
 	if err != nil || os.MkdirAll(dir, 0o700) != nil {
 		return
 	}
 	expiryOnce.Do(func() { removeExpiredTaskRecords(dir) })
-	if f, err := os.OpenFile(filepath.Join(dir, key.day), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
-		_, _ = f.WriteString(r.line(key.hash))
+	if f, err := os.OpenFile(filepath.Join(dir, day), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
+		_, _ = f.WriteString(line)
 		f.Close()
 	}
 }
@@ -93,15 +114,14 @@ func saveTaskRecord(key taskRecordKey, r *taskRecord) {
 // savedVariables has the days for which this process has saved the names of its variables.
 var savedVariables sync.Map
 
-// saveVariableNames stores the names in this process's environment once for each day, and returns taskRecord.variables. It
-// stores no values, because they may be secrets.
+// saveVariableNames stores this process's environmentRecord once for each day, and returns taskRecord.variables.
 func saveVariableNames(day string) (hash string) {
 	save, _ := savedVariables.LoadOrStore(day, sync.OnceValue(func() string {
-		names := secretenv.Names(os.Environ())
-		sum := sha256.Sum256([]byte(strings.Join(names, "=")))
-		key := taskRecordKey{day, hex.EncodeToString(sum[:16])}
-		saveTaskRecord(key, &taskRecord{flags: names})
-		return key.hash
+		record := environmentRecord{names: secretenv.Names(os.Environ())}
+		sum := sha256.Sum256([]byte(strings.Join(record.names, "=")))
+		hash := hex.EncodeToString(sum[:16])
+		saveRecord(day, record.line(hash))
+		return hash
 	}))
 	return save.(func() string)()
 }
@@ -118,16 +138,16 @@ func removeExpiredTaskRecords(dir string) {
 }
 
 // loadTaskRecords returns the records with the given keys. A key has none if its record is lost, or if the lines of two
-// different tasks happen to be equal.
-func loadTaskRecords(keys []taskRecordKey) map[taskRecordKey]*taskRecord {
+// different tasks happen to be equal. It also returns all environments of the same days.
+func loadTaskRecords(keys []taskRecordKey) (tasks map[taskRecordKey]*taskRecord, environments map[taskRecordKey]*environmentRecord) {
 	isWanted, days := make(map[taskRecordKey]bool), make(map[string]bool)
 	for _, key := range keys {
 		isWanted[key], days[key.day] = true, true
 	}
-	records := make(map[taskRecordKey]*taskRecord)
+	tasks, environments = make(map[taskRecordKey]*taskRecord), make(map[taskRecordKey]*environmentRecord)
 	dir, err := taskRecordsDir()
 	if err != nil {
-		return records
+		return tasks, environments
 	}
 	for day := range days {
 		f, err := os.Open(filepath.Join(dir, day))
@@ -135,17 +155,20 @@ func loadTaskRecords(keys []taskRecordKey) map[taskRecordKey]*taskRecord {
 			continue
 		}
 		for lines := bufio.NewScanner(f); lines.Scan(); {
-			hash, record := parseTaskRecord(lines.Text())
+			hash, record := parseRecord(lines.Text())
 			key := taskRecordKey{day, hash}
-			if !isWanted[key] {
-				continue
+			switch record := record.(type) {
+			case *environmentRecord:
+				environments[key] = record
+			case *taskRecord:
+				if earlier := tasks[key]; earlier != nil && earlier.line(hash) != record.line(hash) {
+					tasks[key], isWanted[key] = nil, false
+				} else if isWanted[key] {
+					tasks[key] = record
+				}
 			}
-			if earlier := records[key]; earlier != nil && earlier.line(hash) != record.line(hash) {
-				record, isWanted[key] = nil, false
-			}
-			records[key] = record
 		}
 		f.Close()
 	}
-	return records
+	return tasks, environments
 }

@@ -9,14 +9,14 @@ import (
 func FuzzTaskRecord(f *testing.F) {
 	f.Add("--pipe", "/a\tb\n\xff", "--on n2")
 	f.Fuzz(func(t *testing.T, obstacle, dir, flag string) {
-		parseTaskRecord(dir)
+		parseRecord(dir)
 		want := &taskRecord{obstacle: obstacle, runDir: "/", dir: dir, flags: []string{"--env " + flag}}
 		line := want.line("hash")
-		if hash, got := parseTaskRecord(line); hash != "hash" || !reflect.DeepEqual(got, want) {
+		if hash, got := parseRecord(line); hash != "hash" || !reflect.DeepEqual(got, want) {
 			t.Fatalf("%q is read as %q, %+v", line, hash, got)
 		}
 		for end := range len(line) - 1 {
-			if _, got := parseTaskRecord(line[:end]); got != nil {
+			if _, got := parseRecord(line[:end]); got != nil {
 				t.Fatalf("the truncated line %q is read as %+v", line[:end], got)
 			}
 		}
