@@ -39,3 +39,24 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestFragmentsFindPathsInOtherLanguagesButNotInURLs(t *testing.T) {
+	var got []string
+	for _, fragment := range shellwords.Fragments(`py -c "open('/a')" --in=/b,tls://me@host:1/c?d=/e,sqlite:///f ${G:-/h}`) {
+		got = append(got, fragment)
+	}
+	if want := "py -c open /a --in /b tls sqlite ///f G -/h"; strings.Join(got, " ") != want {
+		t.Errorf("the fragments are %q, want %s", got, want)
+	}
+}
+
+func FuzzFragments(f *testing.F) {
+	f.Add("a://b:c ://")
+	f.Fuzz(func(t *testing.T, text string) {
+		for start, fragment := range shellwords.Fragments(text) {
+			if fragment == "" || !strings.HasPrefix(text[start:], fragment) {
+				t.Errorf("%q does not have %q at offset %d", text, fragment, start)
+			}
+		}
+	})
+}

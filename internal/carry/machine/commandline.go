@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/filchsched/filch/internal/base/shellwords"
 	"github.com/filchsched/filch/internal/carry/view/tree"
 )
 
@@ -62,7 +63,7 @@ func (s *projectRules) namedPaths(args []string) (all []string) {
 	home := strings.NewReplacer("$HOME/", s.home+"/", "${HOME}/", s.home+"/")
 	for _, arg := range args {
 		arg = home.Replace(arg)
-		for _, word := range slices.Concat([]string{arg}, strings.FieldsFunc(arg, isQuote), strings.FieldsFunc(arg, isWordSeparator)) {
+		for _, word := range slices.Concat([]string{arg}, strings.FieldsFunc(arg, isQuote), fragmentsOf(arg)) {
 			add(word)
 			if len(word) > 2 && word[0] == '-' {
 				add(word[2:]) // an option with an attached path, as in -I../inc
@@ -87,4 +88,10 @@ func (s *projectRules) beginsWithProgram(text string) bool {
 
 func isQuote(c rune) bool { return c == '"' || c == '\'' }
 
-func isWordSeparator(c rune) bool { return strings.ContainsRune(" \t\n\"'`;|&()<>=,:@{}$", c) }
+// fragmentsOf returns the parts of an argument that may be paths.
+func fragmentsOf(arg string) (all []string) {
+	for _, fragment := range shellwords.Fragments(arg) {
+		all = append(all, fragment)
+	}
+	return all
+}

@@ -114,3 +114,13 @@ func TestANamedSecretTravelsWithASubmittedJob(t *testing.T) {
 		t.Errorf("%q, %v", named, err)
 	}
 }
+
+// TestAURLNamesNoPath checks that the host of a URL is not taken for a directory below the root.
+func TestAURLNamesNoPath(t *testing.T) {
+	p := build(t, Project{}, "data/x=1")
+	project := Project{Dir: filepath.Join(p.home, "p"), Env: []string{"HOME=" + p.home}}
+	project.Args = []string{"dask worker tls://10.9.0.1:8786 --in=file://" + p.home + "/data/x", "s3://bucket/key"}
+	if named, err := project.Named(); err != nil || !slices.Equal(named, []string{p.home + "/data/x"}) {
+		t.Errorf("the command line names %q: %v", named, err)
+	}
+}

@@ -94,7 +94,7 @@ func (s *projectRules) newEnvironments(args []string) []string {
 	home := strings.NewReplacer("$HOME/", s.home+"/", "${HOME}/", s.home+"/")
 	for _, arg := range args {
 		arg = home.Replace(arg)
-		words = append(words, strings.FieldsFunc(arg, isWordSeparator)...)
+		words = append(words, fragmentsOf(arg)...)
 		for _, quoted := range strings.FieldsFunc(arg, isQuote) {
 			if strings.Contains(quoted, " ") && strings.Contains(quoted, "/") { // this may be a path with spaces
 				words = append(words, quoted)

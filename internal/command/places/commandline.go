@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/filchsched/filch/internal/base/shellwords"
 )
 
 // Named returns jobDir, followed by the directories outside it in which a shell command line names a file. dir is the command's
@@ -61,9 +63,8 @@ const (
 )
 
 // patterns returns the regular expressions of this file. A run that stays on its machine does not pay for compiling them.
-var patterns = sync.OnceValue(func() (p struct{ variable, word, quoted, afterExpansion, commandStart, beforeOutput *regexp.Regexp }) {
+var patterns = sync.OnceValue(func() (p struct{ variable, quoted, afterExpansion, commandStart, beforeOutput *regexp.Regexp }) {
 	p.variable = regexp.MustCompile(`\$\{?(\w+)\}?("/)?`)
-	p.word = regexp.MustCompile("([^\\s\"'`;|&()<>=,:@{}$]+)")
 	p.quoted = regexp.MustCompile(`["']([/.][^"'\n]* [^"'\n]*)["']`) // a path with a blank
 	p.afterExpansion = regexp.MustCompile("([)}`]|\\$\\w+)\"?$")
 	p.commandStart = regexp.MustCompile(`(^|[;&\n]|[^>]\||\$\()[ \t]*["']?$`)
@@ -102,9 +103,8 @@ func (w word) path(dir, home string) string {
 	if wildcard := strings.IndexAny(text, "*?["); wildcard >= 0 {
 		text = text[:strings.LastIndex(text[:wildcard], "/")+1]
 	}
-	isURL := strings.HasSuffix(w.before, ":") && strings.HasPrefix(text, "//") && !strings.HasPrefix(text, "///")
 	switch {
-	case text == "", isURL:
+	case text == "":
 		return ""
 	case text == "~" || strings.HasPrefix(text, "~/"):
 		return home + text[1:]
@@ -170,13 +170,17 @@ func (f *finder) result() []Place {
 func (f *finder) addLine(line, dir string) {
 	f.makesDirs = strings.Contains(line, "mkdir")
 	line = expandVariables(line, dir, f.getenv)
-	for _, pattern := range []*regexp.Regexp{patterns().word, patterns().quoted} {
-		for _, at := range pattern.FindAllStringSubmatchIndex(line, -1) {
-			w := word{text: line[at[2]:at[3]], before: line[max(0, at[2]-maxContext):at[2]]}
-			if path := w.path(dir, f.getenv("HOME")); path != "" && !w.isDeviceOrProgram(path) {
-				f.addPath(path, maxLinks)
-			}
+	addWord := func(start int, text string) {
+		w := word{text: text, before: line[max(0, start-maxContext):start]}
+		if path := w.path(dir, f.getenv("HOME")); path != "" && !w.isDeviceOrProgram(path) {
+			f.addPath(path, maxLinks)
 		}
+	}
+	for start, text := range shellwords.Fragments(line) {
+		addWord(start, text)
+	}
+	for _, at := range patterns().quoted.FindAllStringSubmatchIndex(line, -1) {
+		addWord(at[2], line[at[2]:at[3]])
 	}
 }
 
