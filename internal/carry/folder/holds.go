@@ -204,6 +204,7 @@ func (h *hold) unlock(mayRemove bool) {
 		h.created.end(mayRemove && (h.file == nil || !machine.IsOpenElsewhere(h.file)))
 	}
 	if h.file != nil {
+		machine.Unlock(h.file)
 		h.file.Close()
 	}
 }

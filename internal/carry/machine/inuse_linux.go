@@ -101,6 +101,12 @@ func TryLock(f *os.File, record, exclusive bool) error {
 	return asLockError(flock(fd, unix.LOCK_SH|unix.LOCK_NB))
 }
 
+// Unlock releases the locks of TryLock. Closing f does not suffice while a new child process has a copy of the descriptor.
+func Unlock(f *os.File) {
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_UNLCK}) // the file may have only one kind of lock
+	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
+}
+
 // flock is unix.Flock. Tests replace it to behave as NFS does.
 var flock = unix.Flock
 

@@ -18,3 +18,6 @@ func TryLock(f *os.File, record, exclusive bool) error {
 	}
 	return err
 }
+
+// Unlock releases the lock of TryLock.
+func Unlock(f *os.File) { _ = unix.Flock(int(f.Fd()), unix.LOCK_UN) }

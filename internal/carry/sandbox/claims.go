@@ -117,7 +117,7 @@ func (a *homeArbiter) askWithin(ctx context.Context, budget *queryBudget, query 
 		return view.Verdict{}
 	}
 	began := time.Now()
-	reply, err := a.ask(ctx, query)
+	reply, err := a.ask(ctx, query, finalQueryTimeout)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	budget.waited += time.Since(began)
@@ -134,7 +134,7 @@ func (a *homeArbiter) Renew(ctx context.Context, held []string, claims *view.Cla
 	for _, dir := range held {
 		query.Reads = append(query.Reads, a.wirePath(dir))
 	}
-	reply, err := a.ask(ctx, query)
+	reply, err := a.ask(ctx, query, finalQueryTimeout)
 	if err != nil || len(reply.Paths) == 0 {
 		return nil
 	}
@@ -146,8 +146,8 @@ func (a *homeArbiter) Renew(ctx context.Context, held []string, claims *view.Cla
 	return &view.Need{Path: name, Why: view.ErrLocked}
 }
 
-func (a *homeArbiter) ask(ctx context.Context, query wire.MachineQuery) (wire.QueryReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, finalQueryTimeout)
+func (a *homeArbiter) ask(ctx context.Context, query wire.MachineQuery, timeout time.Duration) (wire.QueryReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	query.Request = []byte(a.Claimant())
 	return a.home.Query(ctx, &query)

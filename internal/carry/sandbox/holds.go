@@ -4,6 +4,7 @@ import (
 	"context"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/filchsched/filch/internal/carry/homeclient"
 	"github.com/filchsched/filch/internal/carry/homeconn"
@@ -12,6 +13,10 @@ import (
 )
 
 // This file asks the home to hold the locks of a command (see folder/holds.go).
+
+// holdQueryTimeout is how long the home may take to answer a query about locks. A command cannot do without the answer, so
+// the limit must suit the slowest link on which leases survive.
+const holdQueryTimeout = 7 * time.Second
 
 // claimantKey is the key under which the context of a command has its wire.Claimant.
 type claimantKey struct{}
@@ -48,7 +53,7 @@ func (a *homeArbiter) Hold(ctx context.Context, h view.Hold) view.HoldVerdict {
 	if h.IsName {
 		query.Kind = wire.QueryHoldName
 	}
-	reply, err := a.ask(ctx, query)
+	reply, err := a.ask(ctx, query, holdQueryTimeout)
 	if err != nil {
 		return view.HoldUnanswered
 	}
@@ -57,7 +62,7 @@ func (a *homeArbiter) Hold(ctx context.Context, h view.Hold) view.HoldVerdict {
 
 // UpdateHolds implements view.LockHolder.
 func (a *homeArbiter) UpdateHolds(ctx context.Context, updates []view.HoldUpdate) (lost []string, err error) {
-	reply, err := a.ask(ctx, wire.MachineQuery{Kind: wire.QueryUpdateHolds, Knows: holdValues(updates, a.wirePath)})
+	reply, err := a.ask(ctx, wire.MachineQuery{Kind: wire.QueryUpdateHolds, Knows: holdValues(updates, a.wirePath)}, holdQueryTimeout)
 	for _, at := range reply.Paths {
 		lost = append(lost, path.Join("/", at))
 	}

@@ -73,8 +73,8 @@ func (c *steppedCommand) resume() {
 
 func (c *steppedCommand) discard() {
 	c.cancel()
-	c.answers.Close()
 	<-c.done
+	c.answers.Close()
 }
 
 // finish lets the script run to its end, commits its results, and returns its output or the reason why it has none.

@@ -16,8 +16,8 @@ import (
 func TestACommandThatFailsWithEINTRRestartsAtHome(t *testing.T) {
 	steady.Needs(t, steady.Program("perl"))
 	// The child keeps sending signals. The calls before and after the interrupted one make its absence certain to be noticed.
-	const interrupted = `mkdir -p .; perl -e '$SIG{USR1} = sub {}; my $parent = $$; fork or do { 1 while kill "USR1", $parent; exit };
-		mkdir "." until $!{EINTR}; exit 3'; code=$?; mkdir -p . && exit $code`
+	const interrupted = `mkdir -p .; perl -e '$SIG{USR1} = sub {}; my $parent = $$; fork or do { select undef, undef, undef, 0.001 while kill "USR1", $parent; exit };
+		mkdir "." until $!{EINTR}; $SIG{USR1} = "IGNORE"; exit 3'; code=$?; mkdir -p . && exit $code`
 	inModes(t, nil, mounted, func(h *checking) {
 		h.at.Cold, h.fakeNetwork = &ColdStart{MayYield: true, Report: func(bool) {}}, fakeNetwork(false)
 		run := func(script string) proc.Result {
@@ -33,7 +33,7 @@ func TestACommandThatFailsWithEINTRRestartsAtHome(t *testing.T) {
 			h.t.Errorf("a failed command has the outcome %+v", res.Outcome)
 		}
 		h.fakeNetwork = fakeNetwork(true)
-		if res := run(interrupted); res.Exit != 3 {
+		if res := run(interrupted); res.State != task.Failed || errors.Is(res.Err, errInterruptedCall) {
 			h.t.Errorf("a connected command has the outcome %+v", res.Outcome)
 		}
 	})
