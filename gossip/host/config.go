@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 
 	"github.com/filchsched/filch/gossip/identity"
@@ -42,6 +43,8 @@ type Config struct {
 	BookFile string
 	// NoUDP disables QUIC and datagrams.
 	NoUDP bool
+	// Urgent lists the protocols that carry heartbeats. Their streams never move to a TCP connection of their own.
+	Urgent []protocol.ID
 
 	Logger *slog.Logger     // if nil, nothing is logged
 	Now    func() time.Time // the wall clock for certificates and logs; time.Now if nil
@@ -85,6 +88,7 @@ type Stats struct {
 	Admitted    uint64            // connections admitted, inbound and outbound
 	Refused     map[Reason]uint64 // connections refused, inbound and outbound
 	Connections int               // connections that are open now
+	Bypasses    int               // TCP connections that each carry a busy stream now
 	Pending     int               // inbound connections that are in the TLS handshake now
 
 	// These fields count packets and their bytes. The bytes include the packet's kind and framing, but not the headers
@@ -116,6 +120,7 @@ func (h *Host) Stats() Stats {
 		Admitted:       h.admittedCount.Load(),
 		Refused:        h.refusals.snapshot(),
 		Connections:    len(h.swarm.Conns()),
+		Bypasses:       h.bypassCount(),
 		Pending:        h.handshakeLimiters.tcp.pendingCount() + h.handshakeLimiters.quicConns.pendingCount(),
 		SentDatagrams:  c.sentUDP.Load(),
 		SentOnStreams:  c.sentStream.Load(),

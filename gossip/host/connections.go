@@ -30,6 +30,7 @@ func (h *Host) handleConnected(_ network.Network, c network.Conn) {
 		tunnel.added <- c // a tunnel stays open when it is idle, because only one side can open it again
 	} else {
 		h.conns.add(c, time.Now())
+		h.enableBypass(c)
 	}
 	// Register the peer even without an address, so that its requests to be dialled back are recognised.
 	h.packets.addAddrs(c.RemotePeer(), nil)
@@ -87,6 +88,7 @@ func (h *Host) handleDisconnected(_ network.Network, c network.Conn) {
 		h.disconnected.record(c.RemotePeer(), at, time.Now())
 	}
 	h.conns.remove(c)
+	bypassOf(c).Close()
 }
 
 // usableConns returns the open connections to a peer that have completed a hello (the first exchange on a connection),
@@ -219,16 +221,20 @@ func (i *connTracker) helloRTT(c network.Conn) time.Duration {
 // peer dialled over TCP.
 func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	for _, c := range h.swarm.ConnsToPeer(id) {
-		rtt := h.conns.helloRTT(c)
-		var q *quic.Conn
-		if c.As(&q) {
-			rtt = q.ConnectionStats().MinRTT
-		}
+		rtt := h.connRTT(c)
 		if rtt > 0 && (shortest == 0 || rtt < shortest) {
 			shortest = rtt
 		}
 	}
 	return shortest
+}
+
+func (h *Host) connRTT(c network.Conn) time.Duration {
+	var q *quic.Conn
+	if c.As(&q) {
+		return q.ConnectionStats().MinRTT
+	}
+	return h.conns.helloRTT(c)
 }
 
 // idleTooLong returns the connections that have been idle for too long. An overloaded node adds the duration patience to

@@ -27,6 +27,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"golang.org/x/time/rate"
 
+	"github.com/filchsched/filch/gossip/internal/bypass"
 	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
@@ -156,7 +157,7 @@ func (h *Host) buildLibp2p() error {
 		}
 	}
 	if !h.cfg.quicOnly() {
-		t, err := newTCP(h.admission, h.handshakeLimiters.tcp, h.isMemberAddr)
+		t, err := newTCP(h.admission, h.handshakeLimiters.tcp, h.isMemberAddr, h.acceptBypass)
 		if err != nil {
 			return err
 		}
@@ -309,6 +310,9 @@ func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 func (h *Host) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (network.Stream, error) {
 	if err := h.Connect(ctx, peer.AddrInfo{ID: to}); err != nil {
 		return nil, err
+	}
+	if h.isUrgent(p) {
+		ctx = bypass.Forbid(ctx)
 	}
 	err := network.ErrNoConn
 	for _, c := range h.usableConns(to) {

@@ -20,6 +20,7 @@ func (h *Host) maintenanceLoop() {
 			h.prunePeers()
 		}
 		h.closeIdleConns()
+		h.abortStalledBypasses()
 		h.dialTunnelledPeers()
 		if fresh := h.listenOnNewAddrs(); h.refreshAddrs() || fresh {
 			h.sockets.clearSourceCache()

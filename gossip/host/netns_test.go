@@ -266,3 +266,18 @@ func TestAnnouncementFollowsInterfaces(t *testing.T) {
 		}
 	})
 }
+
+// A stream stays on QUIC while TCP is dropped. If TCP gets through in one direction only, that node dials the bypass.
+func TestABypassWhereTCPIsBlocked(t *testing.T) {
+	t.Parallel()
+	namespaced(t, func(t *testing.T) {
+		a, b := start(t, at("10.77.0.1:7001")), start(t, at("10.77.0.1:7002"))
+		command(t, "iptables -A INPUT -p tcp --dport 7002 -j DROP")
+		command(t, "iptables -A INPUT -p tcp --dport 7001 -j DROP")
+		connect(t, a, info(b))
+		w, r := bothEnds(t, a, b)
+		pass(t, w, r, 4<<20)
+		command(t, "iptables -D INPUT -p tcp --dport 7001 -j DROP")
+		passUntilBypassed(t, a, w, r)
+	})
+}

@@ -17,6 +17,8 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 	mafmt "github.com/multiformats/go-multiaddr-fmt"
 	"github.com/quic-go/quic-go"
+
+	"github.com/filchsched/filch/gossip/internal/bypass"
 )
 
 // quicTransport is a thin QUIC transport on top of libp2p's quicreuse, which owns the sockets. libp2p's own transport
@@ -218,6 +220,7 @@ type quicConn struct {
 	local, remote ma.Multiaddr
 	peer          peer.ID
 	key           crypto.PubKey
+	bypasses      bypass.Conn
 }
 
 // Close closes the connection.
@@ -231,13 +234,17 @@ func (c *quicConn) CloseWithError(code network.ConnErrorCode) error {
 // IsClosed reports whether the connection has ended.
 func (c *quicConn) IsClosed() bool { return c.q.Context().Err() != nil }
 
-// As gives access to the QUIC connection.
+// As gives access to the QUIC connection and to the bypasses.
 func (c *quicConn) As(target any) bool {
-	if q, ok := target.(**quic.Conn); ok {
-		*q = c.q
-		return true
+	switch t := target.(type) {
+	case **quic.Conn:
+		*t = c.q
+	case **bypass.Conn:
+		*t = &c.bypasses
+	default:
+		return false
 	}
-	return false
+	return true
 }
 
 // OpenStream opens a stream, and waits while the peer allows no more of them.
@@ -246,7 +253,7 @@ func (c *quicConn) OpenStream(ctx context.Context) (network.MuxedStream, error) 
 	if err != nil {
 		return nil, streamError(err)
 	}
-	return quicStream{s}, nil
+	return c.bypasses.Wrap(ctx, quicStream{s}, uint64(s.StreamID())), nil
 }
 
 // AcceptStream returns the next stream that the peer opened.
@@ -257,7 +264,7 @@ func (c *quicConn) AcceptStream() (network.MuxedStream, error) {
 	}
 	// With libp2p's configuration, the peer could otherwise open no new stream in place of this one.
 	s.ReleaseStreamCredit()
-	return quicStream{s}, nil
+	return c.bypasses.Wrap(context.Background(), quicStream{s}, uint64(s.StreamID())), nil
 }
 
 // LocalPeer returns this node.

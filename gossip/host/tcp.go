@@ -22,6 +22,8 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/upgrader"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/filchsched/filch/gossip/internal/bypass"
 )
 
 // tlsProtocolID is the security protocol that both sides negotiate at the start of a TCP connection. It differs from
@@ -36,12 +38,12 @@ const (
 )
 
 // newTCP returns libp2p's TCP transport, extended by membership checks and the handshake limiter.
-func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool) (transport.Transport, error) {
+func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool, acceptBypass func(peer.ID, *bypass.Pipe)) (transport.Transport, error) {
 	mux := &muxer{*yamux.DefaultTransport} // a copy: the default is shared by the whole process
 	mux.MaxIncomingStreams = maxStreamsPerConn
 	front := &tcpUpgrader{handshakes: d, refusals: a.refusals, isMemberAddr: neighbour, pending: make(map[net.Conn]*pendingTCPConn)}
 	u, err := upgrader.New(
-		[]sec.SecureTransport{&tlsTransport{admission: a, upgrader: front}},
+		[]sec.SecureTransport{&tlsTransport{admission: a, upgrader: front, acceptBypass: acceptBypass}},
 		[]upgrader.StreamMuxer{{ID: yamux.ID, Muxer: mux}},
 		nil, nil, nil, upgrader.WithAcceptTimeout(acceptTimeout))
 	if err != nil {
@@ -201,11 +203,34 @@ func (m *muxer) NewConn(c net.Conn, server bool, scope network.PeerScope) (netwo
 
 type muxedConn struct {
 	network.MuxedConn
-	tlsConn *secureConn
+	tlsConn  *secureConn
+	bypasses bypass.Conn
 }
 
-// As gives access to the TLS connection.
+// OpenStream opens a stream.
+func (c *muxedConn) OpenStream(ctx context.Context) (network.MuxedStream, error) {
+	s, err := c.MuxedConn.OpenStream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.bypasses.Wrap(ctx, s, yamuxStreamID(s)), nil
+}
+
+// AcceptStream returns the next stream that the peer opened.
+func (c *muxedConn) AcceptStream() (network.MuxedStream, error) {
+	s, err := c.MuxedConn.AcceptStream()
+	if err != nil {
+		return nil, err
+	}
+	return c.bypasses.Wrap(context.Background(), s, yamuxStreamID(s)), nil
+}
+
+// As gives access to the TLS connection and to the bypasses.
 func (c *muxedConn) As(target any) bool {
+	if b, ok := target.(**bypass.Conn); ok {
+		*b = &c.bypasses
+		return true
+	}
 	if t, ok := target.(**secureConn); ok && c.tlsConn != nil {
 		*t = c.tlsConn
 		return true
@@ -218,6 +243,8 @@ func (c *muxedConn) As(target any) bool {
 type tlsTransport struct {
 	admission *admission
 	upgrader  *tcpUpgrader
+	// acceptBypass takes over the inbound connections that are bypasses. It is set only for the node's TCP port.
+	acceptBypass func(peer.ID, *bypass.Pipe)
 }
 
 // ID names the protocol.
@@ -230,7 +257,12 @@ func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p p
 		insecure.Close()
 		return nil, err
 	}
-	c, err := t.handshake(ctx, tls.Server(insecure, conf), v)
+	below := insecure
+	accepted, mayBeBypass := insecure.(*preambleChecker)
+	if mayBeBypass {
+		conf.NextProtos, below = []string{bypassALPN, alpn}, &bypass.Socket{TCP: accepted.tcpSocket}
+	}
+	c, err := t.admission.handshake(ctx, tls.Server(below, conf), v)
 	if err != nil {
 		// A member sends an alert if it has dialled this address for another node, such as one that was removed.
 		if !isConnectionLost(err) && !isTLSAlert(err) && ctx.Err() == nil {
@@ -245,6 +277,12 @@ func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p p
 		insecure.Close()
 		return nil, err
 	}
+	if socket, ok := below.(*bypass.Socket); ok && c.ConnectionState().NegotiatedProtocol == bypassALPN {
+		accepted.isHandedOver.Store(true)
+		t.upgrader.markRefusalCounted(insecure) // libp2p takes the error below for a failed handshake
+		t.acceptBypass(c.remote, bypass.NewPipe(c.Conn, socket))
+		return nil, errHandedOver
+	}
 	return c, nil
 }
 
@@ -256,7 +294,7 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 		return nil, err
 	}
 	conn := tls.Client(insecure, conf)
-	c, err := t.handshake(ctx, conn, v)
+	c, err := t.admission.handshake(ctx, conn, v)
 	if err != nil {
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
 			// Wait before closing, because the TCP reset could overtake this node's certificate.
@@ -269,7 +307,8 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 	return c, nil
 }
 
-func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *handshakeResult) (*secureConn, error) {
+// handshake runs the TLS handshake on conn, whose configuration and result v come from tlsConfig.
+func (a *admission) handshake(ctx context.Context, conn *tls.Conn, v *handshakeResult) (*secureConn, error) {
 	err := conn.HandshakeContext(ctx)
 	key, refused := v.result()
 	switch {
@@ -284,7 +323,7 @@ func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *handsha
 	if err != nil {
 		return nil, err
 	}
-	return &secureConn{Conn: conn, local: t.admission.self.ID(), remote: id, key: key}, nil
+	return &secureConn{Conn: conn, local: a.self.ID(), remote: id, key: key}, nil
 }
 
 // secureConn is a TLS connection between two members.
@@ -328,7 +367,7 @@ const tcpPreamble = "\x13/multistream/1.0.0\n\x0d" + string(tlsProtocolID) + "\n
 // tcpSocket is an accepted TCP connection, with the methods by which libp2p sets socket options.
 type tcpSocket interface {
 	manet.Conn
-	SetLinger(sec int) error
+	bypass.TCP
 	SetKeepAlive(bool) error
 	SetKeepAlivePeriod(time.Duration) error
 }
@@ -338,6 +377,16 @@ type preambleChecker struct {
 	tcpSocket
 	checkedLen int         // how many received bytes were compared with tcpPreamble; used only by Read
 	mismatch   atomic.Bool // the first received bytes were not those that a filch node sends
+
+	isHandedOver atomic.Bool // the socket belongs to a bypass now
+}
+
+// Close closes the connection, unless it has become a bypass.
+func (c *preambleChecker) Close() error {
+	if c.isHandedOver.Load() {
+		return nil
+	}
+	return c.tcpSocket.Close()
 }
 
 // Read reads from the connection, and checks the bytes that belong to the preamble.

@@ -67,6 +67,9 @@ var allowed = map[protocol.ID]direction{
 	"/filch/salvage/1": trustedOnly, // results of other nodes' calls
 }
 
+// Urgent lists the protocols that carry the heartbeats of leases, by their names on the network.
+var Urgent = []protocol.ID{"/filch/control/1"}
+
 // shared lists the protocols that members with different protocol numbers use together, besides those that are open to everyone.
 // All of these may only gain fields that readers can ignore.
 var shared = map[protocol.ID]bool{

@@ -56,7 +56,7 @@ func openWire(n *Network, dir *datadir.Dir) (Transport, error) {
 	c := host.Config{
 		Identity: n.config.Identity, Secret: n.config.Secret, Keyring: n.config.Keyring,
 		Listen: n.config.Listen, MDNS: n.config.MDNS, Metered: n.config.Metered,
-		Logger: n.config.Log,
+		Urgent: gate.Urgent, Logger: n.config.Log,
 	}
 	if dir != nil {
 		c.BookFile = dir.File(datadir.PeersFile)
