@@ -14,8 +14,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// checkCapable returns an error if no known member could run a call with these terms. A member that has not announced
-// its functions yet is assumed to have the function.
+// checkCapable returns an error if no known and reachable member could run a call with these terms. A member that has not
+// announced its functions yet is assumed to have the function.
 func (n *Node) checkCapable(t *core.Terms) error {
 	if !n.Joined() {
 		return nil // a capable member may still appear
@@ -25,7 +25,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	knows := n.hasFunctionPredicate(t.Name)
 	err := fit.CheckKnowing(t, members, knows).CallErr()
 	if err == nil {
-		return nil
+		return n.checkReachable(t, members, knows)
 	}
 	err = fmt.Errorf("%w: %w", ErrNoCapableNode, err)
 	for k := range members {
@@ -36,6 +36,24 @@ func (n *Node) checkCapable(t *core.Terms) error {
 		}
 	}
 	return err
+}
+
+// checkReachable returns an error if this node has no path to any of the members that could run a call.
+func (n *Node) checkReachable(t *core.Terms, members []Member, knows func(*Member) (yes, known bool)) error {
+	if n.network == nil {
+		return nil
+	}
+	var noPath error
+	for k := range members {
+		if fit.CheckKnowing(t, members[k:k+1], knows).Err() != nil {
+			continue
+		}
+		if noPath = n.network.NoPath(members[k].ID); noPath == nil {
+			return nil
+		}
+		noPath = fmt.Errorf("%w: %w", ErrNoCapableNode, noPath)
+	}
+	return noPath
 }
 
 // hasFunctionPredicate returns a predicate that reports whether a member has the function with the given name and version, and

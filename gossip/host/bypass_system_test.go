@@ -25,7 +25,7 @@ func bothEnds(t *testing.T, from, to *Host) (opened, accepted network.Stream) {
 	t.Helper()
 	streams := make(chan network.Stream, 1)
 	to.Handle(bulk, func(s network.Stream) { streams <- s })
-	opened, err := from.OpenStream(within(t, patience), to.ID(), bulk)
+	opened, err := from.OpenStream(AllowRelay(within(t, patience)), to.ID(), bulk)
 	if err != nil {
 		t.Fatal(err)
 	}

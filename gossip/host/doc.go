@@ -29,22 +29,22 @@
 // seconds if it has many (connections.go). When the node is short of CPU time, the timeouts that lead to a dial grow:
 // see [Host.Lag].
 //
+// A stream that carries much data moves to a TCP connection of its own, unnoticed by its users (bypass.go). Packets and
+// the protocols in Config.Urgent stay on their connection.
+//
 // # Peers that cannot be dialled
 //
 // A peer behind NAT or a firewall dials the other nodes, and its connections serve both directions. A node that needs a
-// connection to such a peer asks it to dial back (dialback.go). Two nodes that both cannot be dialled never reach each
-// other, so tasks move between them through a third node that leases them onwards.
+// connection to such a peer asks it to dial back (dialback.go). If neither of two nodes can dial the other, a member
+// that reaches both can relay their connection (relay.go), or the user's ssh can carry it (tunnel.go).
 //
-// Three alternatives were rejected. Keeping connections open in case a peer needs one costs more than gossip in a large
-// cluster. With relays, each byte crosses a third node twice. Hole punching works only for UDP and not through every
-// router, and a peer that can dial does not need it.
-//
-// If neither of two nodes can dial the other, the user's ssh can carry their connection (tunnel.go).
+// Two alternatives were rejected. Keeping connections open in case a peer needs one costs more than gossip in a large
+// cluster. Hole punching works only for UDP and not through every router, so it would still need relays.
 //
 // # Parts of libp2p that are not used
 //
 // The host is assembled from libp2p's parts (swarm, upgrader, yamux, quicreuse) instead of by libp2p.New, which would
-// add ping, identify, NAT services, relays and the code of WebRTC. A short hello replaces identify (hello.go). QUIC has
+// add ping, identify, NAT services, automatic relays and the code of WebRTC. A short hello replaces identify (hello.go). QUIC has
 // its own transport (quic.go), because libp2p's uses one certificate for its whole life, and filch renews its
 // certificates. libp2p's resource manager is not used, because it limits by address and knows nothing of admission.
 //
@@ -55,6 +55,10 @@
 //	limits.go        limits on pending handshakes and on datagram rates
 //	tcp.go, quic.go  the two transports
 //	tunnel.go        connections that ssh carries
+//	bypass.go        the TCP connections of busy streams
+//	relay.go         finding a relay, and preparing a circuit as one
+//	relaysearch.go   sharing searches for a relay, and deciding that a peer has no path
+//	circuit.go       connections that a relay carries
 //	hello.go         the first exchange on a connection
 //	packets.go       sending and receiving packets
 //	packetpath.go    the choice between UDP and a stream for each peer

@@ -175,6 +175,7 @@ func (h *Host) applyHello(c network.Conn, said hello, took time.Duration) {
 	h.recordInBook(c, said)
 	h.conns.recordHello(c, took)
 	h.dialLimiter.resetBackoff(id)
+	h.relaySearches.forget(id)
 	h.learnAddrs(id, said.listenAddrs, c)
 	if len(said.listenAddrs) > 0 && quicAddress.Matches(c.RemoteMultiaddr()) {
 		h.packets.addAddrs(id, []ma.Multiaddr{c.RemoteMultiaddr()})

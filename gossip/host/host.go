@@ -60,6 +60,11 @@ type Host struct {
 
 	contactOf atomic.Pointer[func(peer.ID) peer.ID] // set by UseContacts
 
+	circuits      circuits
+	relaySearches relaySearches
+	relayPolicy   atomic.Pointer[RelayPolicy] // set by UseRelays
+	lastRelay     atomic.Pointer[peer.ID]     // the relay of the latest circuit that this node has dialled
+
 	// privateAddrsPort is the port on which the host listens at the machine's private addresses, or 0 if Config.Listen does
 	// not use Private. New sets it.
 	privateAddrsPort uint16
@@ -101,6 +106,10 @@ func New(cfg Config) (*Host, error) {
 	h.lag = &h.packets.lag
 	h.dialLimiter = newDialLimiter(h.lag)
 	h.dialLimiter.isMetered = cfg.Metered
+	h.relaySearches.retryDelay = relayRetryDelay
+	if cfg.Metered {
+		h.relaySearches.retryDelay = meteredDialBackoff
+	}
 	h.packets.onUDPBlocked = func(id peer.ID) { h.wg.Go(func() { h.closeQUICConnsTo(id) }) }
 	h.packets.onDialBackRequest = h.queueDialBack
 	h.packets.isConnected = func(id peer.ID) bool { return len(h.usableConns(id)) > 0 }
@@ -127,8 +136,8 @@ func New(cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// buildLibp2p assembles the host from libp2p's parts. libp2p.New would also add WebRTC, WebTransport, relays, NAT
-// traversal, ping, identify and metrics, which cost binary size and memory, and expose more endpoints.
+// buildLibp2p assembles the host from libp2p's parts. libp2p.New would also add WebRTC, WebTransport, NAT traversal,
+// ping, identify and metrics, which cost binary size and memory, and expose more endpoints.
 func (h *Host) buildLibp2p() error {
 	id := h.cfg.Identity
 	store, err := pstoremem.NewPeerstore()
@@ -171,6 +180,11 @@ func (h *Host) buildLibp2p() error {
 	h.swarm.Notify(&network.NotifyBundle{ConnectedF: h.handleConnected, DisconnectedF: h.handleDisconnected})
 	h.Handle(helloProtocol, h.serveHello)
 	h.Handle(packetProtocol, h.packetReaders.serve)
+	h.Handle(relayProtocol, h.serveRelay)
+	h.Handle(reserveProtocol, h.serveReserve)
+	if err := h.startCircuits(); err != nil {
+		return err
+	}
 	return h.startTunnels()
 }
 
@@ -254,12 +268,13 @@ func (h *Host) Close() error {
 		}
 		h.stop()
 		h.wg.Wait()
+		h.relaySearches.close()
 		if h.discovery != nil {
 			h.discovery.close()
 		}
 		h.packets.streams.close()
 		h.sockets.close()
-		var errs []error
+		errs := []error{h.circuits.close()}
 		if h.blankHost != nil {
 			errs = append(errs, h.blankHost.Close())
 		} else if h.swarm != nil {
@@ -306,16 +321,28 @@ func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 }
 
 // OpenStream opens a stream to a peer, connecting first if necessary. It does not wait for the peer, which gets the
-// stream with the first bytes written. If the peer does not support the protocol, the first read fails.
+// stream with the first bytes written. If the peer does not support the protocol, the first read fails. The stream
+// takes a relay only with a context from [AllowRelay].
 func (h *Host) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (network.Stream, error) {
+	if ctx.Value(allowRelayKey{}) != nil {
+		if err := h.connectOrRelay(ctx, to); err != nil {
+			return nil, err
+		}
+		return h.openStreamOn(ctx, h.connsOrCircuits(to), to, p)
+	}
 	if err := h.Connect(ctx, peer.AddrInfo{ID: to}); err != nil {
 		return nil, err
 	}
+	return h.openStreamOn(ctx, h.usableConns(to), to, p)
+}
+
+// openStreamOn opens a stream on the first of a peer's connections that still works.
+func (h *Host) openStreamOn(ctx context.Context, conns []network.Conn, to peer.ID, p protocol.ID) (network.Stream, error) {
 	if h.isUrgent(p) {
 		ctx = bypass.Forbid(ctx)
 	}
 	err := network.ErrNoConn
-	for _, c := range h.usableConns(to) {
+	for _, c := range conns {
 		var s network.Stream
 		if s, err = c.NewStream(ctx); err == nil {
 			h.conns.markUsed(c, time.Now())
@@ -333,6 +360,10 @@ func (h *Host) Handle(p protocol.ID, f func(network.Stream)) {
 		return
 	}
 	h.blankHost.SetStreamHandler(p, func(s network.Stream) {
+		if isCircuit(s.Conn()) && slices.Contains(directOnly, p) {
+			s.Reset()
+			return
+		}
 		h.conns.markUsed(s.Conn(), time.Now())
 		f(s)
 	})
@@ -376,7 +407,7 @@ func (h *Host) Doubt(id peer.ID) { h.packets.suspectUDPBlocked(id) }
 func (h *Host) PacketsOver(id peer.ID) string { return h.packets.pathName(id) }
 
 // Unreached reports whether a peer cannot be reached at present: neither by datagrams, nor by a connection
-// in either direction.
+// in either direction. It may still be reached through a relay.
 func (h *Host) Unreached(id peer.ID) bool {
 	return h.packets.pathName(id) == "stream" && len(h.usableConns(id)) == 0 && h.packets.streams.lastAttemptFailed(id)
 }

@@ -22,6 +22,7 @@ func (h *Host) maintenanceLoop() {
 		h.closeIdleConns()
 		h.abortStalledBypasses()
 		h.dialTunnelledPeers()
+		h.maintainCircuits()
 		if fresh := h.listenOnNewAddrs(); h.refreshAddrs() || fresh {
 			h.sockets.clearSourceCache()
 			if h.discovery != nil {

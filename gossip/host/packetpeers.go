@@ -41,6 +41,16 @@ func (p *packetMux) peerIDs() []peer.ID {
 	return slices.Collect(maps.Keys(p.peers))
 }
 
+// lastIP returns the IP address at which datagrams have last reached a peer, or the zero address.
+func (p *packetMux) lastIP(id peer.ID) netip.Addr {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if entry := p.peers[id]; entry != nil && len(entry.path.addrs) > 0 {
+		return entry.path.addrs[0].Addr()
+	}
+	return netip.Addr{}
+}
+
 // fitsDatagram reports whether a datagram of n bytes is short enough for the path to the peer.
 func (p *packetPeer) fitsDatagram(n int) bool {
 	return n <= smallMTUDatagramLen || n <= maxDatagramLen && !p.mtu.mayDropLongDatagrams

@@ -28,7 +28,7 @@ func (h *Host) Rekey(k identity.Keys) {
 	}
 	// A peer that is not listed as a receiver of the new secret may still have it, and is then admitted again when it
 	// reconnects.
-	for _, c := range h.swarm.Conns() {
+	for _, c := range append(h.swarm.Conns(), h.circuits.swarm.Conns()...) {
 		if id := c.RemotePeer(); !k.Ring.Listed(id) {
 			h.log.Info("the cluster's secret was changed; disconnecting a peer that is not on the list of nodes that receive the new secret", "peer", id)
 			c.Close()

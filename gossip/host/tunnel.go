@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/sec"
+	"github.com/libp2p/go-libp2p/core/transport"
 	"github.com/libp2p/go-libp2p/p2p/muxer/yamux"
 	"github.com/libp2p/go-libp2p/p2p/net/upgrader"
 	ma "github.com/multiformats/go-multiaddr"
@@ -72,13 +73,18 @@ func (h *Host) AddTunnel(ctx context.Context, id peer.ID, conn net.Conn) error {
 	return nil
 }
 
+// newPacedUpgrader returns the upgrader for tunnels or circuits, which tests them after a silence of keepAlive.
+func (h *Host) newPacedUpgrader(keepAlive time.Duration) (transport.Upgrader, error) {
+	mux := &tunnelMuxer{muxer{*yamux.DefaultTransport}}
+	mux.MaxIncomingStreams, mux.KeepAliveInterval = maxStreamsPerConn, keepAlive
+	security := &tlsTransport{admission: h.admission, upgrader: new(tcpUpgrader)}
+	return upgrader.New([]sec.SecureTransport{security}, []upgrader.StreamMuxer{{ID: yamux.ID, Muxer: mux}}, nil, nil, nil)
+}
+
 // startTunnels adds the transport for tunnels, and accepts them if the host listens at all.
 func (h *Host) startTunnels() (err error) {
-	mux := &tunnelMuxer{muxer{*yamux.DefaultTransport}}
-	mux.MaxIncomingStreams, mux.KeepAliveInterval = maxStreamsPerConn, tunnelKeepAlive
-	security := &tlsTransport{admission: h.admission, upgrader: new(tcpUpgrader)}
 	h.tunnels = &tunnelTransport{upgraded: make(chan *tunnelConn), closed: make(chan struct{})}
-	h.tunnels.upgrader, err = upgrader.New([]sec.SecureTransport{security}, []upgrader.StreamMuxer{{ID: yamux.ID, Muxer: mux}}, nil, nil, nil)
+	h.tunnels.upgrader, err = h.newPacedUpgrader(tunnelKeepAlive)
 	if err != nil {
 		return err
 	}

@@ -138,3 +138,19 @@ func TestASmallMessageOvertakesFilesInATunnel(t *testing.T) {
 	senders.Wait()
 	steady.Until(t, "everything has arrived", func() bool { return received.Load() == files*fileSize+messageSize }, received.Load)
 }
+
+// A laptop is the relay between two servers that it reaches only through ssh.
+func TestARelayServesItsTunnels(t *testing.T) {
+	t.Parallel()
+	a, laptop, b := startWithRelays(t), startWithRelays(t, dialOnly), startWithRelays(t)
+	for _, server := range []*Host{a, b} {
+		if err := laptop.AddTunnel(within(t, patience), server.ID(), dialTunnelSocket(t, server)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	near, far := bothEnds(t, a, b)
+	pass(t, near, far, 1<<20)
+	if relayOf(near.Conn()) != laptop.ID() {
+		t.Errorf("the stream goes to %s", near.Conn().RemoteMultiaddr())
+	}
+}

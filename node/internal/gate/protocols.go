@@ -36,6 +36,10 @@ var allowed = map[protocol.ID]direction{
 	"/filch/record/1":  everyone,
 	// It passes on rotations, which need the operator's signature and cannot undo later ones (identity.Keyring.Merge).
 	"/filch/secret/1": everyone,
+	// It can be an end of a relayed connection to a trusted member, but never the relay (network/relays.go). The streams
+	// on that connection pass through the Gates of both ends like any others.
+	"/filch/relay/1":   everyone,
+	"/filch/reserve/1": everyone,
 
 	// It takes the tasks of consenting jobs, and grants only its own calls of open functions (steal/core/trust.go).
 	"/filch/control/1": withTrusted,

@@ -16,7 +16,7 @@ import (
 // TestOtherNumbersShareOnlyTheCore uses a peer without a gate, which has the names of release d14b83ee for its streams.
 func TestOtherNumbersShareOnlyTheCore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const membership = "tls admit hello packet members record secret "
+		const membership = "tls admit hello packet members record secret relay reserve "
 		const wholeCore = membership + "roster api explain control data start-permit files"
 		for relation, open := range map[interop.Relation]string{interop.Unknown: wholeCore, interop.Older: wholeCore, interop.TooOld: membership} {
 			g, other := connectedPair(t)

@@ -43,7 +43,7 @@ func (n *Network) ConnectivityProblems() (all []string) {
 	}
 	if len(dark) > 0 {
 		slices.Sort(dark)
-		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", apiview.JoinTruncated(dark)))
+		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Their traffic needs a relay, which is a node that reaches both and is neither metered nor restricted: open the port in the firewall on one side", apiview.JoinTruncated(dark)))
 	}
 	if len(noUDP) > 0 {
 		slices.Sort(noUDP)

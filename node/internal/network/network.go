@@ -108,7 +108,7 @@ func Open(config Config, record core.Record) (*Network, error) {
 	if dir != nil {
 		c.RaiseIncarnation = dir.RaiseIncarnation
 	}
-	n.Gate = gate.New(w, config.Keyring.TrustList())
+	n.Gate = gate.New(relayingNetwork{w}, config.Keyring.TrustList())
 	var r *rotation.Rotator
 	if n.config.Host == nil {
 		rc := rotation.Config{Self: n.config.Identity.ID(), Keyring: n.config.Keyring, Network: w, Known: w.Known, NameOf: n.config.LastName, Log: n.config.Log}
@@ -126,6 +126,9 @@ func Open(config Config, record core.Record) (*Network, error) {
 	}
 	if r != nil {
 		r.SetCluster(cluster)
+	}
+	if own, isHost := w.(hostWire); isHost {
+		own.host.UseRelays(relayPolicy{n.Gate, cluster})
 	}
 	cluster.SetLoad(core.Load{FreeCores: record.Cores}) // nothing runs yet
 	n.Wire, n.Cluster, n.Rotation, n.ViewLabels = w, cluster, r, apiview.ViewLabels(&record)
