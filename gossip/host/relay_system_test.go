@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -125,4 +126,25 @@ func TestAnExpelledNodeLosesItsCircuits(t *testing.T) {
 		}
 		return b.Stats().Refused[Expelled] > 0
 	})
+}
+
+// NoPath reports only a lasting outage, and ends it by itself once a relay appears.
+func TestNoPathEndsWhenARelayAppears(t *testing.T) {
+	t.Parallel()
+	a, hub, b := twoNATs(t, "quic-v1")
+	policyOf(hub).barsRelays.Store(true)
+	<-a.relaySearches.start(b.ID(), func() error { return a.findRelay(b.ID()) }).done
+	if err := a.NoPath(b.ID()); err != nil {
+		t.Errorf("after one failure: %v", err)
+	}
+	a.relaySearches.mu.Lock()
+	outage := a.relaySearches.outages[b.ID()]
+	outage.begunAt = outage.begunAt.Add(-time.Hour)
+	a.relaySearches.outages[b.ID()] = outage
+	a.relaySearches.mu.Unlock()
+	if err := a.NoPath(b.ID()); err == nil || !strings.Contains(err.Error(), "no relay reaches it") {
+		t.Errorf("after an hour of failures: %v", err)
+	}
+	policyOf(hub).barsRelays.Store(false)
+	steady.Until(t, "there is a path", func() bool { return a.NoPath(b.ID()) == nil && len(a.circuits.to(b.ID())) > 0 })
 }

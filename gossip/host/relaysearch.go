@@ -29,8 +29,7 @@ func (h *Host) NoPath(id peer.ID) error {
 	if err == nil || len(h.connsOrCircuits(id)) > 0 {
 		return nil
 	}
-	h.queueDialBack(id)
-	h.relaySearches.start(id, func() error { return h.findRelay(id) })
+	h.relaySearches.start(id, func() error { return h.findAnyPath(id) })
 	timeout := noPathTimeout
 	if h.cfg.Metered || h.contact(id) != "" {
 		timeout = meteredNoPathTimeout
@@ -39,6 +38,16 @@ func (h *Host) NoPath(id peer.ID) error {
 		return nil
 	}
 	return err
+}
+
+// findAnyPath tries to connect to a peer directly, and then through a relay.
+func (h *Host) findAnyPath(id peer.ID) error {
+	ctx, cancel := context.WithTimeout(h.ctx, h.extendForLag(dialBackRequestDelay+dialBackTimeout))
+	defer cancel()
+	if h.Connect(ctx, peer.AddrInfo{ID: id}) == nil {
+		return nil
+	}
+	return h.findRelay(id)
 }
 
 // relaySearches runs at most one search for a relay to each peer, and remembers those that have failed. It is safe for
