@@ -55,7 +55,7 @@ func (h *Host) enableBypass(c network.Conn) {
 		return
 	}
 	bypassOf(c).Enable(bypass.Config{
-		Token: bypass.Token(token), IsDialler: c.Stat().Direction == network.DirOutbound,
+		Token: bypass.Token(token), IsDialler: c.Stat().Direction == network.DirOutbound, IsOrdered: overTCP != nil,
 		RTT:  func() time.Duration { return h.connRTT(c) },
 		Dial: func(ctx context.Context) (*bypass.Pipe, error) { return h.dialBypass(ctx, c) },
 	})
@@ -103,7 +103,15 @@ func (h *Host) secureBypass(ctx context.Context, conn *net.TCPConn, id peer.ID) 
 	if err != nil {
 		return nil, err
 	}
-	config.NextProtos = []string{bypassALPN, alpn} // a peer without bypasses would log a failed handshake
+	// A peer without bypasses would log a warning if no protocol matched. If the handshake completed, it would count
+	// another connection of this node, and might close an older one to make room.
+	config.NextProtos = []string{bypassALPN, alpn}
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		if state.NegotiatedProtocol != bypassALPN {
+			return errNoBypass
+		}
+		return nil
+	}
 	if _, err := io.WriteString(conn, tcpPreamble); err != nil {
 		return nil, err
 	}
@@ -111,9 +119,6 @@ func (h *Host) secureBypass(ctx context.Context, conn *net.TCPConn, id peer.ID) 
 	secured, err := h.admission.handshake(ctx, tls.Client(socket, config), result)
 	if err != nil {
 		return nil, err
-	}
-	if secured.ConnectionState().NegotiatedProtocol != bypassALPN {
-		return nil, errNoBypass
 	}
 	return bypass.NewPipe(secured.Conn, socket), nil
 }

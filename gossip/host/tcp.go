@@ -280,6 +280,7 @@ func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p p
 	if socket, ok := below.(*bypass.Socket); ok && c.ConnectionState().NegotiatedProtocol == bypassALPN {
 		accepted.isHandedOver.Store(true)
 		t.upgrader.markRefusalCounted(insecure) // libp2p takes the error below for a failed handshake
+		defer context.AfterFunc(ctx, func() { socket.Close() })()
 		t.acceptBypass(c.remote, bypass.NewPipe(c.Conn, socket))
 		return nil, errHandedOver
 	}

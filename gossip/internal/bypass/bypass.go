@@ -38,10 +38,11 @@ import (
 
 const (
 	// A direction of a stream is busy if it carries a certain number of bytes within busyPeriod. On a short link, a
-	// bypass must save the CPU time of its handshake. On a long link, it should replace NewReno early.
+	// bypass must save the CPU time of its handshake. It is needed earlier to replace NewReno on a long link, and to
+	// keep the queue of an ordered connection short.
 	busyPeriod     = 10 * time.Second
-	busyBytesShort = 1 << 20
-	busyBytesLong  = 128 << 10
+	busyBytesLate  = 1 << 20
+	busyBytesEarly = 128 << 10
 	longLinkRTT    = 5 * time.Millisecond
 
 	// secondDialDelay is how long the end that has accepted the connection leaves the dialling to the other end.
@@ -61,10 +62,20 @@ type Token [16]byte
 type Config struct {
 	Token     Token
 	IsDialler bool // this end has dialled the connection
+	// IsOrdered says that all streams of the connection share one queue, so that a file delays heartbeats.
+	IsOrdered bool
 	// RTT returns the connection's round-trip time, or 0 if it is unknown.
 	RTT func() time.Duration
 	// Dial connects to the same peer over TCP, and completes the handshake.
 	Dial func(context.Context) (*Pipe, error)
+}
+
+// busyBytes returns how many bytes within busyPeriod make a direction of a stream busy.
+func (c Config) busyBytes() int {
+	if c.IsOrdered || c.RTT() >= longLinkRTT {
+		return busyBytesEarly
+	}
+	return busyBytesLate
 }
 
 // A Conn manages the bypasses of one multiplexed connection. The zero value makes none until Enable is called. It is
@@ -173,13 +184,13 @@ func (c *Conn) spawn(f func()) {
 func (c *Conn) dialIfBusy(s *stream, d *direction, n int) {
 	now := time.Now()
 	recent := d.meter.add(n, now)
-	if recent < busyBytesLong || d.isDialled.Load() {
+	if recent < busyBytesEarly || d.isDialled.Load() {
 		return
 	}
 	c.mu.Lock()
 	config, mayDial := c.config, c.hasRoomLocked() && !now.Before(c.retryAt)
 	c.mu.Unlock()
-	if !mayDial || recent < busyBytesShort && config.RTT() < longLinkRTT {
+	if !mayDial || recent < config.busyBytes() {
 		return
 	}
 	if d.busySince.IsZero() {
@@ -311,6 +322,6 @@ func (m *meter) add(n int, now time.Time) int {
 	if now.Sub(m.begunAt) > busyPeriod {
 		*m = meter{begunAt: now}
 	}
-	m.bytes = min(m.bytes+n, busyBytesShort)
+	m.bytes = min(m.bytes+n, busyBytesLate)
 	return m.bytes
 }

@@ -30,7 +30,7 @@ func FuzzParseRequest(f *testing.F) {
 func TestOldBytesDoNotMakeAStreamBusy(t *testing.T) {
 	var m meter
 	for second := range int64(3600) {
-		if recent := m.add(1000, time.Unix(second, 0)); recent >= busyBytesLong {
+		if recent := m.add(1000, time.Unix(second, 0)); recent >= busyBytesEarly {
 			t.Fatalf("after %d s, %d bytes count as recent", second, recent)
 		}
 	}
