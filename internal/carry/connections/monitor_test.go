@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 	"testing/synctest"
+
+	"github.com/filchsched/filch/internal/base/ownsockets"
 )
 
 // A fakeKernel has TCP sockets, each of which belongs to the process whose ID is its inode.
@@ -20,6 +22,13 @@ func (k *fakeKernel) connect(pid uint32) {
 		cookie: k.opens, inode: pid, isTCP: true, state: 1,
 		local: netip.MustParseAddrPort("10.0.0.1:40000"), remote: netip.MustParseAddrPort("10.0.0.2:443"),
 	})
+}
+
+// dialPeer opens a connection as the node does.
+func (k *fakeKernel) dialPeer() {
+	k.opens += 1 << 40 // the other cases must not get its cookie
+	k.connect(2)
+	ownsockets.Add(k.opens)
 }
 
 func (k *fakeKernel) closeAll()                   { k.open, k.closed = nil, k.open }
@@ -48,14 +57,15 @@ func TestAConnectionCountsUnlessItIsKnownToBeAnothers(t *testing.T) {
 		during func(k *fakeKernel, m *Monitor)
 		want   bool
 	}{
-		"an earlier connection": {func(k *fakeKernel, _ *Monitor) { k.closeAll() }, false},
-		"its own":               {func(k *fakeKernel, _ *Monitor) { k.connect(1) }, true},
-		"an open one of others": {func(k *fakeKernel, _ *Monitor) { k.connect(2) }, false},
-		"a long one of others":  {func(k *fakeKernel, m *Monitor) { k.connect(2); m.tick(); m.tick(); k.closeAll() }, false},
-		"one that is seen once": {func(k *fakeKernel, m *Monitor) { k.connect(2); m.tick(); k.closeAll() }, true},
-		"one that is not seen":  {func(k *fakeKernel, _ *Monitor) { k.connect(2); k.closeAll() }, true},
-		"one without a process": {func(k *fakeKernel, _ *Monitor) { k.connect(0) }, true},
-		"lost announcements":    {func(k *fakeKernel, _ *Monitor) { k.err = errors.New("overflow") }, true},
+		"an earlier connection":   {func(k *fakeKernel, _ *Monitor) { k.closeAll() }, false},
+		"its own":                 {func(k *fakeKernel, _ *Monitor) { k.connect(1) }, true},
+		"an open one of others":   {func(k *fakeKernel, _ *Monitor) { k.connect(2) }, false},
+		"a long one of others":    {func(k *fakeKernel, m *Monitor) { k.connect(2); m.tick(); m.tick(); k.closeAll() }, false},
+		"one that is seen once":   {func(k *fakeKernel, m *Monitor) { k.connect(2); m.tick(); k.closeAll() }, true},
+		"one that is not seen":    {func(k *fakeKernel, _ *Monitor) { k.connect(2); k.closeAll() }, true},
+		"a short one of the node": {func(k *fakeKernel, _ *Monitor) { k.dialPeer(); k.closeAll() }, false},
+		"one without a process":   {func(k *fakeKernel, _ *Monitor) { k.connect(0) }, true},
+		"lost announcements":      {func(k *fakeKernel, _ *Monitor) { k.err = errors.New("overflow") }, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			k, m := new(fakeKernel), new(Monitor)

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"slices"
+
+	"github.com/filchsched/filch/internal/base/ownsockets"
 )
 
 // A socket is a TCP or UDP socket as Linux describes it in a struct inet_diag_msg.
@@ -67,12 +69,14 @@ var (
 
 func (s *socket) isLookup() bool { return slices.Contains(lookupPorts, s.remote.Port()) }
 
-// leadsAway reports whether a process of this machine has opened the socket to another machine, for more than looking up a name.
-// listeningPorts has the TCP ports that accept connections.
+// leadsAway reports whether a process of this machine other than the node has opened the socket to another machine, for more
+// than looking up a name. listeningPorts has the TCP ports that accept connections.
 func (s *socket) leadsAway(listeningPorts map[uint16]bool) bool {
 	to, port := s.remote.Addr(), s.remote.Port()
 	switch {
 	case to.IsUnspecified(), to.IsLoopback(), to == s.local.Addr(), s.isLookup():
+		return false
+	case ownsockets.Has(s.cookie):
 		return false
 	case s.isTCP:
 		wasAborted := port == 0 // Linux then forgets the port and the statistics
