@@ -89,8 +89,10 @@ func TestARollbackWorksOrRefuses(t *testing.T) {
 		earlier := c.released.must(t, c.own, "submit", "--home", c.added.id, "--anywhere", "--avoid", "laptop", "--", "/bin/echo", "kept")
 		c.added.awaitJob(t, earlier, "the job has ended", hasEnded)
 		c.current.must(t, c.own, "upgrade")
-		c.current.expect(t, c.own, "upgrade --back", true, "rolled back")
-		c.checkProgram(t, c.released)
+		for range 2 { // a second rollback does not undo the first
+			c.current.expect(t, c.own, "upgrade --back", true, "rolled back")
+			c.checkProgram(t, c.released)
+		}
 		if got := c.released.must(t, c.added, "logs", earlier); got != "kept" {
 			t.Errorf("after the rollback, the job has the output %q", got)
 		}

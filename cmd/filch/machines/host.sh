@@ -61,6 +61,7 @@ use "$usual"
 how='' join='' drained='' asks=''
 known=''             # set if the user has added this machine before
 created=''           # set once this shell has made the data directory
+rolling_back=''      # set if $filch.new is the release before
 fresh=''             # set once this shell has made $filch.new; a file that an earlier one has left may be half
 profile=/etc/apparmor.d/filch-node
 selection=/proc/sys/kernel/apparmor_restrict_unprivileged_unconfined # if it is 0, any user can select any profile
@@ -500,12 +501,16 @@ undo() {
 	tidy "$things"
 }
 
+# save_as_before: a link keeps the file alive for other machines that are running it from a file server.
+save_as_before() {
+	ln -f "$filch" "$filch.before" 2>/dev/null || try cp -pf "$filch" "$filch.before"
+}
+
 # replace: the new binary gets its name, and the one before stays beside it.
 replace() {
 	[ -n "$fresh" ] || return 0
 	take_stock
-	# A link keeps the file alive for other machines that are running it from a file server.
-	[ ! -e "$filch" ] || ln -f "$filch" "$filch.before" 2>/dev/null || try cp -pf "$filch" "$filch.before"
+	[ ! -e "$filch" ] || save_as_before
 	try mv -f "$filch.new" "$filch"
 	[ -e "$filch-carry" ] || ln -sf filch "$filch-carry" # the node does not need this name, so a failure is harmless
 }
@@ -633,6 +638,7 @@ swap() {
 		begin
 		fail "the new release failed to start, so the previous release was restored: $reason"
 	}
+	[ -z "$rolling_back" ] || save_as_before # a second rollback must not bring the newer release back
 	uncordon
 }
 
@@ -640,7 +646,7 @@ swap() {
 back() {
 	[ -e "$filch.before" ] || fail "there is no previous release to roll back to"
 	try cp -pf "$filch.before" "$filch.new"
-	fresh=yes
+	fresh=yes rolling_back=yes
 	say previous "$("$filch.new" version -o json 2>/dev/null)"
 	say starts "$(head -n 1 "$etc/stock" 2>/dev/null)"
 	for replica in "$data"/copies/*_*; do
