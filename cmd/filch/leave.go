@@ -1,8 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,6 +13,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/base/filelock"
 	"github.com/filchsched/filch/internal/base/plural"
 	"github.com/filchsched/filch/internal/control"
 )
@@ -65,6 +68,7 @@ if the node is not running.`,
 				return err
 			}
 			printUnfinishedJobs(cmd.ErrOrStderr(), unfinished)
+			awaitUnlocked(n.DataDir)
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "node %s (%s) has left\n", n.Name, n.ID)
 			return err
 		},
@@ -74,6 +78,24 @@ if the node is not running.`,
 		"allow `TIME` for the shutdown, such as 60s (default: the node's own drain-timeout setting)")
 	cli.CompleteWords(cmd, map[string][]string{"drain-timeout": nil})
 	return cmd
+}
+
+// A node that has left is expected to unlock its data directory within unlockTimeout. After that, its service manager may have
+// started it again.
+const unlockTimeout, unlockPollInterval = 10 * time.Second, 5 * time.Millisecond
+
+// awaitUnlocked waits until a node that has left no longer uses its data directory, so that "filch up" can follow at once. It
+// does not wait for a directory that this user cannot open.
+func awaitUnlocked(dataDir string) {
+	dir, err := os.Open(dataDir)
+	if err != nil {
+		return
+	}
+	defer dir.Close()
+	deadline := time.Now().Add(unlockTimeout)
+	for errors.Is(filelock.TryLock(dir), filelock.ErrLocked) && time.Now().Before(deadline) {
+		time.Sleep(unlockPollInterval)
+	}
 }
 
 // maxUnfinishedListed is the number of unfinished jobs that "filch leave" lists by name.
