@@ -25,6 +25,7 @@ type appendTracker struct {
 	mayReopen    bool // the command may rewrite any file through a descriptor, unnoticed; see namesDescriptor
 
 	overwrites overwriteTracker
+	hollow     *hollowCopies // set before the command starts; may be nil
 }
 
 // namesDescriptor reports whether a command line has a path that leads to a descriptor. If the home node's files are not the
@@ -48,20 +49,22 @@ func (a *appendTracker) recordAppend(path string) {
 }
 
 // recordLook records that a command may know the size or the contents of a file. Any text that it appends may then
-// depend on them, so it cannot be merged with the text of other commands.
+// depend on them, so it cannot be merged with the text of other commands. It waits until a hollow copy has its contents.
 func (a *appendTracker) recordLook(path string) {
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	a.sizeByPath[path] = notAppendOnly
+	a.mu.Unlock()
+	a.hollow.fillOrAbort(path)
 }
 
 // recordRewrite records that a command may change a file in another way than by appending.
 func (a *appendTracker) recordRewrite(path string) {
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	if _, hasAppended := a.sizeByPath[path]; hasAppended {
 		a.sizeByPath[path] = notAppendOnly
 	}
+	a.mu.Unlock()
+	a.hollow.fillOrAbort(path)
 }
 
 // recordOpen records that a thread is about to open a path for writing, in a directory without an overlay.

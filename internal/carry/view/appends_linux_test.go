@@ -3,7 +3,11 @@
 package view
 
 import (
+	"bytes"
 	"fmt"
+	"io/fs"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -77,5 +81,71 @@ func TestAnAppendCreatesAnOrdinaryFile(t *testing.T) {
 			}
 		}
 		res.Close()
+	}
+}
+
+// TestALargeFileIsFetchedOnlyIfAnAppendIsNotAll compares a command's output and files with those of the same command on the
+// home node.
+func TestALargeFileIsFetchedOnlyIfAnAppendIsNotAll(t *testing.T) {
+	h := newHome(t)
+	v, r := h.view(t), newRunner(t)
+	for script, isFetched := range map[string]bool{
+		"echo a >>d/log; echo b >>d/log":                         false,
+		": >>d/log":                                              false,
+		"cat /proc/self/comm <(echo a) >>d/log":                  false,
+		`perl -e 'open F, ">>d/log"; print F "a"; print tell F'`: false,
+		"cksum d/log; echo a >>d/log":                            true,
+		"echo a >>d/log; cksum d/log":                            true,
+		": >>d/log; cksum d/log":                                 true,
+		"echo a >>d/log & cksum <(head -c 99999 d/log); wait":    true,
+		"exec 5>>d/log; echo a >&5; cksum /dev/fd/5; echo b >&5": true,
+		"echo a >>d/log; echo b 1<>d/log":                        true,
+		"echo a >>d/log; mv d/log other":                         true,
+		"echo a >>d/log; ln d/log other; rm d/log; cksum other":  true,
+		"echo a >>d/log; touch -d 2001-01-01 d/log":              true,
+		"echo a >>d/log; mv d e":                                 true,
+		"echo a >>d/log; mv d e; cksum e/log":                    true,
+		"exec 5>>d/log; echo a >&5; mv d e; cksum /dev/fd/5":     true,
+		"mv d e; mkdir d; echo a >>e/log; echo b >>d/log":        true,
+		`perl -e 'open F, ">>d/log"; truncate F, 70000 or die'`:  true,
+	} {
+		h.begin(t, "mkdir d; seq 50000 >d/log")
+		original, err := os.ReadFile(h.path(project + "/d/log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.opened.Clear()
+		res := v.Run(t.Context(), r, proc.Command{Argv: []string{"bash", "-ec", script}, Dir: project, Env: environ})
+		_, wasFetched := h.opened.Load(project + "/d/log")
+		want := h.run(t, project, "bash -ec '"+strings.ReplaceAll(script, "'", `'\''`)+"'")
+		if got := text(res.Stdout); res.Err != nil || len(res.Needs) > 0 || got != want.Out || wasFetched != isFetched {
+			t.Errorf("%s: %v, needs %v, fetched: %v, printed %q instead of %q\n%s", script, res.Err, res.Needs, wasFetched, got, want.Out, text(res.Stderr))
+		}
+		for _, c := range res.Changes {
+			if c.File == "" {
+				continue
+			}
+			got, err := os.ReadFile(c.File)
+			if err == nil && c.Mode&fs.ModeAppend != 0 && c.Was.Size > 0 {
+				got = slices.Concat(original, got[len(original):])
+			}
+			if want, _ := os.ReadFile(h.path(c.Path)); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("%s: %s has other contents than on the home node: %v", script, c.Path, err)
+			}
+		}
+		res.Close()
+	}
+}
+
+// TestAHiddenRewriteOfAHollowCopyRunsAtHome clears O_APPEND, which no request and no system call filter reveals.
+func TestAHiddenRewriteOfAHollowCopyRunsAtHome(t *testing.T) {
+	h := newHome(t)
+	v, r := h.view(t), newRunner(t)
+	h.begin(t, "seq 50000 >log")
+	const script = `use Fcntl; open F, ">>log"; syswrite F, "a"; fcntl F, F_SETFL, 0; sysseek F, 9, 0; syswrite F, "b"`
+	res := v.Run(t.Context(), r, proc.Command{Argv: []string{"perl", "-e", script}, Dir: project, Env: environ})
+	defer res.Close()
+	if len(res.Needs) != 1 || res.Needs[0].Why != errHiddenRewrite || !res.Needs[0].AtHome() || len(res.Changes) > 0 {
+		t.Errorf("%v, needs %v\n%s", res.Err, res.Needs, summary(res.Changes))
 	}
 }

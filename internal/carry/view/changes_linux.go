@@ -71,6 +71,7 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 	if err := l.findContentsKnownAtHome(ctx); err != nil {
 		return nil, err
 	}
+	l.settleHollowCopies(ctx)
 	slices.SortFunc(l.upperEntries, func(a, b upperEntry) int { return cmp.Compare(a.Path, b.Path) })
 	l.assignHardLinks()
 	all := l.deleted

@@ -28,7 +28,8 @@
 // has are not sent back: every file that the overlay has copied up is compared with the original (sources_linux.go). A
 // file counts as appended to if the command first opened it with O_APPEND, which package files can tell from the
 // overlay's requests, and has neither looked at it nor used it in a way that may rewrite it (rewrites_linux.go). In an
-// ordinary directory, a seccomp filter reports the opens (appends_linux.go).
+// ordinary directory, a seccomp filter reports the opens (appends_linux.go). A large file is not fetched for an append
+// (hollow_linux.go).
 // The same requests reveal names that the command creates and removes again (creations_linux.go). The calls that claim a
 // name, such as mkdir, are reported by the seccomp filter, and an Arbiter decides who is first (claims_linux.go). The
 // Arbiter also takes the command's locks on the home node (holds_linux.go).
@@ -74,6 +75,7 @@
 //     ESTALE. A command that fails on such a node after it has linked a file therefore runs on the home node.
 //   - A rewrite after an append goes unnoticed if it uses neither the file's name nor ftruncate, and leaves the original
 //     contents in place. That is the case if the command clears O_APPEND, or reopens the descriptor through /proc.
+//   - A command that reopens the descriptor of a hollow copy by a relative path from within /proc reads zeros.
 //   - Probe tries extended attributes only for this process's user. If root runs commands as another user in a
 //     directory on tmpfs before Linux 6.6, their appends count as ordinary changes, and they cannot replace directories.
 //   - Commands see the machine's real process IDs. A PID namespace was rejected because its first process cannot be

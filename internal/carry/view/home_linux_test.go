@@ -50,7 +50,8 @@ type home struct {
 	withheld map[string]bool // paths that do not travel
 	closed   map[string]bool // paths that the user may not read
 
-	slow atomic.Int64 // how long an answer takes, in nanoseconds
+	slow   atomic.Int64 // how long an answer takes, in nanoseconds
+	opened sync.Map     // the set of paths whose contents were requested
 }
 
 func newHome(t testing.TB) *home {
@@ -135,6 +136,7 @@ func (h *home) Look(_ context.Context, path string) (tree.Entry, error) {
 }
 
 func (h *home) Open(_ context.Context, path string, e *tree.Entry) (files.Contents, error) {
+	h.opened.Store(path, true)
 	if h.closed[path] {
 		return nil, files.ErrUnreadable
 	}

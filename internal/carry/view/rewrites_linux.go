@@ -3,8 +3,10 @@
 package view
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -26,7 +28,7 @@ const maxPinnedNames = 4096
 var pinnedInProcess atomic.Int64
 
 // reservePin reports whether another name may be pinned, and counts it if so. All commands together may take a quarter of
-// the process's descriptors, and twice as many while the names are being opened.
+// the process's descriptors, and up to three times as many for names that are being opened and for hollow copies.
 func reservePin() bool {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
@@ -44,7 +46,7 @@ type pinnedNames struct {
 	opening sync.WaitGroup
 
 	mu          sync.Mutex
-	count       int // includes the descriptors that are still being opened
+	paths       map[string]bool // includes the names that are still being opened
 	isReleased  bool
 	descriptors []*os.File
 }
@@ -55,11 +57,17 @@ func (v *View) pinName(one *runningCommand, thread uint32, path string) {
 	pins := &one.pins
 	pins.mu.Lock()
 	defer pins.mu.Unlock()
-	if pins.isReleased || pins.count == maxPinnedNames || !reservePin() {
+	if pins.paths[path] {
+		return
+	}
+	if pins.isReleased || len(pins.paths) == maxPinnedNames || !reservePin() {
 		one.appends.recordLook(path)
 		return
 	}
-	pins.count++
+	if pins.paths == nil {
+		pins.paths = make(map[string]bool)
+	}
+	pins.paths[path] = true
 	root, err := unix.Open("/proc/"+strconv.Itoa(int(thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
 		one.appends.recordLook(path)
@@ -98,7 +106,7 @@ func (p *pinnedNames) release() {
 	for _, file := range p.descriptors {
 		file.Close()
 	}
-	pinnedInProcess.Add(-int64(p.count))
+	pinnedInProcess.Add(-int64(len(p.paths)))
 }
 
 // A placeholder is the empty file in the lower layer from which the overlay has copied a command's new file.
@@ -145,8 +153,9 @@ func (w writeWatcher) PlaceholderOf(thread uint32, path string) *tree.Entry {
 	}
 	// The thread may be using the overlay of any command, which will now drop its placeholder and stop asking.
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, one := range w.running {
+	running := slices.Collect(maps.Values(w.running))
+	w.mu.Unlock()
+	for _, one := range running {
 		if _, ok := one.placeholders.Load(path); ok {
 			one.appends.recordLook(path)
 		}

@@ -62,6 +62,9 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m fi
 	if m != nil {
 		one.pause = pauseState{report: c.Paused, waitingThreads: m.Waiting}
 	}
+	if mayLeaveHollow(ctx, one) {
+		a.hollow = &hollowCopies{command: one, xattrPrefix: v.xattrPrefix, byName: make(map[string][]*hollowCopy)}
+	}
 	handlers, local := seccompHandlers{mountPoint: at, appends: a, openInRoot: v.holder.OpenInRoot}, localDirsOf(ctx)
 	if m == nil {
 		handlers.openInRoot = holder.OpenInRoot // an ordinary directory needs no detour, and all its opens are reported
@@ -179,9 +182,7 @@ func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
 
 // Looks implements files.Watcher. If the thread's command is unknown, any running command may have looked.
 func (w writeWatcher) Looks(thread uint32, path string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, one := range w.commandsOf(int(thread)) {
+	for _, one := range w.possibleCommandsOf(thread) {
 		one.appends.recordLook(path)
 	}
 }
@@ -218,11 +219,16 @@ func (w writeWatcher) MovesDeep(thread uint32, path string) {
 	}
 }
 
-// uniqueCommandOf returns the command to which a thread belongs, or nil if that is not known.
-func (v *View) uniqueCommandOf(thread uint32) *runningCommand {
+// possibleCommandsOf is like commandsOf for a caller that does not hold v.mu.
+func (v *View) possibleCommandsOf(thread uint32) []*runningCommand {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if all := v.commandsOf(int(thread)); len(all) == 1 {
+	return v.commandsOf(int(thread))
+}
+
+// uniqueCommandOf returns the command to which a thread belongs, or nil if that is not known.
+func (v *View) uniqueCommandOf(thread uint32) *runningCommand {
+	if all := v.possibleCommandsOf(thread); len(all) == 1 {
 		return all[0]
 	}
 	return nil

@@ -140,6 +140,9 @@ func (l *changeCollector) beginsWithHomeContents(ctx context.Context, i *upperEn
 	if e.Size == 0 {
 		return true, nil
 	}
+	if c := l.appends.hollow.find(i.Path); c != nil {
+		return c.path == path, nil // settleHollowCopies makes sure
+	}
 	was, err := l.filesAtStart.Open(ctx, path, e)
 	if err != nil { // the home node no longer has this version, so treat the file as different
 		return false, ctx.Err()

@@ -52,6 +52,7 @@ type View struct {
 
 	pinningThreads  sync.Map    // the *runningCommand for which a thread of the mount holder pins a name, by thread ID
 	hasPlaceholders atomic.Bool // a command has had a placeholder; until then, lookups need not search for one
+	hasHollowCopies atomic.Bool // a command may have had a hollow copy
 
 	driverMu sync.Mutex
 	cleanups sync.WaitGroup // goroutines that delete the scratch directories of finished commands
@@ -255,6 +256,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	a := &appendTracker{upperDir: upperDir, sizeByPath: make(map[string]int64), mayReopen: at != "" && namesDescriptor(&c)}
 	created := new(creationTracker)
 	err = v.execute(ctx, r, c, m, a, created, at, &res)
+	defer a.hollow.close()
 	namespaces[len(namespaces)-1].Close()
 	wantsSalvage, maySalvage := ctx.Value(salvageKey{}).(func(Need) bool)
 	ignoresOwners := ignoresNewOwners(ctx) // the context of the collection lacks this value

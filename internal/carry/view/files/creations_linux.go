@@ -79,6 +79,9 @@ func (n pathSyscall) appends() bool {
 	return n.flags&unix.O_APPEND != 0 && n.flags&unix.O_TRUNC == 0 && n.flags&unix.O_ACCMODE != unix.O_RDONLY
 }
 
+// onlyAppends reports whether the call opens a file so that it can neither be read nor rewritten.
+func (n pathSyscall) onlyAppends() bool { return n.appends() && !n.mayRewrite() }
+
 // mayRewrite reports whether the call may change a file in another way than by appending, or may give it another name.
 func (n pathSyscall) mayRewrite() bool {
 	if n.appends() {

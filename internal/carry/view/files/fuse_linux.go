@@ -329,9 +329,15 @@ func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fu
 	return f, n, fuse.OK
 }
 
-// Lseek finds the holes in a file, so that a copy of a sparse file is sparse, too.
+// Lseek finds the holes in a file, so that a copy of a sparse file is sparse, too. For a hollow copy, it answers that the
+// file has no data.
 func (k *fuseHandler) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
-	f, _, status := k.openForRead(k.callerOf(cancel, &in.InHeader), in.NodeId)
+	c := k.callerOf(cancel, &in.InHeader)
+	isFirstSeek := in.Whence == SeekData && in.Offset == 0
+	if n, ok := k.node(in.NodeId); ok && isFirstSeek && k.leavesHollow(c, &n) {
+		return fuse.Status(syscall.ENXIO)
+	}
+	f, _, status := k.openForRead(c, in.NodeId)
 	if status != fuse.OK {
 		return status
 	}

@@ -107,6 +107,10 @@ func (s *Server) reportLook(c caller, n *tree.Node) {
 		(*w).Looks(c.threadID, n.Path)
 	case call.mayRewrite():
 		withRewrites(*w).Rewrites(c.threadID, n.Path)
+	case !call.onlyAppends():
+		if hollow := watcherOfHollowCopies(*w); hollow != nil {
+			hollow.MayRead(c.threadID, n.Path)
+		}
 	}
 }
 

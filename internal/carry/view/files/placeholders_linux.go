@@ -45,7 +45,7 @@ func (s *Server) existingPlaceholder(c caller, dir *tree.Node, name string) *tre
 // newPlaceholder returns the placeholder for a file that a call creates in dir. It returns nil unless the call is a plain
 // append, and would have the same effect on an existing empty file.
 func (s *Server) newPlaceholder(c caller, call pathSyscall, dir *tree.Node) *tree.Entry {
-	if !call.appends() || call.mayRewrite() || call.flags&unix.O_EXCL != 0 {
+	if !call.onlyAppends() || call.flags&unix.O_EXCL != 0 {
 		return nil
 	}
 	umask, uid, gid, err := c.creationDefaults()

@@ -27,19 +27,25 @@ var descriptorPattern = sync.OnceValue(func() *regexp.Regexp {
 // standardStreams maps the names of the standard streams to the paths of their descriptors.
 var standardStreams = map[string]string{"/dev/stdin": "/dev/fd/0", "/dev/stdout": "/dev/fd/1", "/dev/stderr": "/dev/fd/2"}
 
-// reportReopen notifies the Watcher of the files that a thread may be about to rewrite through /proc.
+// reportReopen notifies the Watcher of the files that a thread may be about to rewrite or read through /proc.
 func (s *Server) reportReopen(c caller) {
 	w := s.watcher.Load()
 	if w == nil {
 		return
 	}
 	call := c.currentPathSyscall()
-	if !call.mayRewrite() || call.removes {
+	var report func(thread uint32, path string)
+	switch hollow := watcherOfHollowCopies(*w); {
+	case call.mayRewrite() && !call.removes:
+		report = (*w).Looks
+	case hollow != nil && call.looks && !call.testsExistence:
+		report = hollow.MayRead
+	default:
 		return
 	}
 	for _, link := range descriptorLinks(int(c.threadID), c.readPath(call.pathAddr)) {
 		if target, err := os.Readlink(link); err == nil && path.IsAbs(target) {
-			(*w).Looks(c.threadID, target)
+			report(c.threadID, target)
 		}
 	}
 }

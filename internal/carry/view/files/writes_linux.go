@@ -60,6 +60,40 @@ type RewriteWatcher interface {
 	PlaceholderOf(thread uint32, path string) *tree.Entry
 }
 
+// A HollowWatcher is a Watcher that can spare a command the contents of a file to which it appends. The overlay then makes a
+// hollow copy, which has a hole in their place.
+type HollowWatcher interface {
+	// LeavesHollow is called after Appends, and reports whether the overlay may make a hollow copy of version e of a file.
+	// The Watcher then has to fill that copy in Looks, Rewrites and MayRead.
+	LeavesHollow(thread uint32, path string, e *tree.Entry) bool
+	// MayRead reports a use of a file that is no look as far as is known, but that might reach its contents.
+	MayRead(thread uint32, path string)
+	// HasHollowCopies returns false if no calls of MayRead are needed.
+	HasHollowCopies() bool
+}
+
+// leavesHollow reports whether a thread is copying a file up only to append to it, and can do without its contents.
+func (s *Server) leavesHollow(c caller, n *tree.Node) bool {
+	w := s.watcher.Load()
+	if w == nil || n.Entry.Withheld || !s.observesLooks(n) {
+		return false
+	}
+	hollow, ok := (*w).(HollowWatcher)
+	if !ok || !s.observeCall(c, n.Path).onlyAppends() {
+		return false
+	}
+	s.reportAppendTo(c, n)
+	return hollow.LeavesHollow(c.threadID, n.Path, n.Entry)
+}
+
+// watcherOfHollowCopies returns w if it wants calls of MayRead, and otherwise nil.
+func watcherOfHollowCopies(w Watcher) HollowWatcher {
+	if hollow, ok := w.(HollowWatcher); ok && hollow.HasHollowCopies() {
+		return hollow
+	}
+	return nil
+}
+
 // withRewrites returns w as a RewriteWatcher. A plain Watcher gets no placeholders, and hears of a rewrite as a look.
 func withRewrites(w Watcher) RewriteWatcher {
 	if full, ok := w.(RewriteWatcher); ok {
