@@ -7,6 +7,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/base/cause"
 	"github.com/filchsched/filch/steal/internal/proto"
+	"github.com/filchsched/filch/steal/internal/report"
 )
 
 // This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal
@@ -95,6 +96,55 @@ func (l *Ledger) endJobGrace(j *Job) {
 	j.awaitedHolders = nil
 	for _, g := range l.graceHolds.removeHolds(j.id, j.AllTasks(), func(*Hold) bool { return true }) {
 		l.uncountHold(j, g.Span)
+	}
+	for _, claim := range j.endedClaims {
+		l.adoptEndedClaim(j, claim)
+	}
+	j.endedClaims = nil
+}
+
+// An endedClaim is a holder's claim that it has the outcome of a piece from before the home node's restart. An outcome with
+// large outputs arrives long after its claim.
+type endedClaim struct {
+	holder     *Downlink
+	connection epochStamp
+	piece      proto.Piece
+}
+
+// noteEndedClaim remembers an endedClaim until the grace period is over. Adopting it at once would displace a newer attempt
+// whose holder has yet to reconnect.
+func (l *Ledger) noteEndedClaim(j *Job, d *Downlink, q *proto.Claim) {
+	if !j.inGrace || !l.acceptsWarrant(d.peer, q.Piece, &q.Warrant) {
+		return
+	}
+	j.forgetEndedClaims(q.Piece)
+	j.endedClaims = append(j.endedClaims, endedClaim{d, d.helloStamp, q.Piece})
+}
+
+// forgetEndedClaims forgets the claims of exactly the piece p.
+func (j *Job) forgetEndedClaims(p proto.Piece) {
+	j.endedClaims = slices.DeleteFunc(j.endedClaims, func(c endedClaim) bool { return c.piece == p })
+}
+
+// adoptEndedClaim records the peer of a claim as the holder of its tasks that would otherwise run again. As with any hold,
+// the tasks return to the queue if the peer is lost or no longer lists them.
+func (l *Ledger) adoptEndedClaim(j *Job, c endedClaim) {
+	d := c.holder
+	if !d.epochOpen || d.helloStamp != c.connection || j.terms.Gang > 0 || j.hasCountedFailure(c.piece) {
+		return
+	}
+	for _, r := range j.state.In(c.piece.Span) {
+		if r.Value != Held {
+			continue
+		}
+		var held []proto.Span
+		for _, h := range j.holdCounts.In(r.Span) {
+			held = append(held, h.Span)
+		}
+		for _, free := range r.Span.Subtract(held) {
+			l.addHold(j, d, Hold{Span: free, Attempt: c.piece.Attempt, epoch: d.epoch, KnownStarted: true, fenced: j.terms.NeedsFencing()})
+			j.LogEvent(report.Entry{Kind: report.Adopted, Span: free, Attempt: c.piece.Attempt, Peer: d.peer, Why: "the node reconnected and had finished the task"})
+		}
 	}
 }
 

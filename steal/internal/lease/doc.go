@@ -153,7 +153,8 @@
 //
 // It differs from the model in three ways:
 //
-//   - A claim does not carry its outcome. The outcome is resent with each full set.
+//   - A claim does not carry its outcome. The outcome is resent with each full set, and a restarted home node
+//     counts the task as held until that outcome has arrived (adoptEndedClaim in adopt.go).
 //   - A middle that receives an unknown outcome redirects the holder to the root home instead of forwarding it.
 //   - A command that its middle does not know is stopped instead of being claimed from the root home, because its leash
 //     belongs to the old lease.

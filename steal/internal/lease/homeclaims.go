@@ -26,6 +26,7 @@ func (l *Ledger) handleClaimAtHome(d *Downlink, q *proto.Claim) {
 		if !d.HoldsPiece(q.Piece) && len(j.holdCounts.In(q.Span)) > 0 {
 			l.moveHolds(j, d, q, q.Span)
 		}
+		l.noteEndedClaim(j, d, q)
 		return
 	case proto.ClaimKilled, proto.ClaimGoneUp:
 		l.handleEnd(d, &proto.End{Piece: q.Piece, Kind: proto.EndKilled, Warrant: q.Warrant})

@@ -51,6 +51,7 @@ type Job struct {
 	hasUnknownHolders                                  bool           // tasks may still be running on unidentified nodes
 	inGrace                                            bool           // holders from before a restart may still have tasks
 	awaitedHolders                                     []proto.Holder // the holders of a durable job that have yet to reconnect after a restart
+	endedClaims                                        []endedClaim   // the outcomes that holders have announced during the grace period, and not yet delivered
 	// inherited is set if the job was taken over from before a restart, and none of its tasks may start (Inherit).
 	inherited bool
 

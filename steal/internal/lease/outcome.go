@@ -39,6 +39,7 @@ func (l *Ledger) handleOutcomeAtHome(d *Downlink, o *proto.Outcome) {
 		return
 	}
 	l.forgetLostPiece(o.Piece)
+	j.forgetEndedClaims(o.Piece)
 	discarded, ignored := l.observer.ExamineOutcome(j, o), l.observer.IsUnwanted(j, o.Lo)
 	live := append(l.removeAttemptHolds(j, d, o.Piece, onEdge), l.unclaimedGraceSpans(j, o.Piece)...)
 	if ignored || j.terms.Gang > 0 && len(live) == 0 { // ignore the outcome, because the task's whole gang restarts

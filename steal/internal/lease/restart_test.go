@@ -310,3 +310,39 @@ func TestARestoredHomeNodeIssuesNoJobIDTwice(t *testing.T) {
 		t.Errorf("six jobs have got the IDs %v", issued)
 	}
 }
+
+// TestARestartedHomeWaitsForAnOutcomeInTransit: an outcome with large outputs arrives long after its holder has reconnected.
+// The task runs again only if that holder is lost.
+func TestARestartedHomeWaitsForAnOutcomeInTransit(t *testing.T) {
+	for _, isHolderLost := range []bool{false, true} {
+		w := NewConcert(t, map[PeerID]int{"home": 0, "holder": 1, "other": 1})
+		terms := Terms{Name: "c", Kind: task.KindProc, Durable: true}
+		w.Submit("home", 1, terms)
+		w.Know("holder", "home", 0, time.Minute)
+		w.Pass(2 * time.Second)
+		p := w.Runs["holder"][0].Piece
+		w.Lost = func(f Flight) bool {
+			report, ok := f.Frame.Msg.(Report)
+			return ok && len(report.Outcomes) > 0
+		}
+		w.Step("holder", Finished{Piece: p, State: task.Done, Ran: time.Second})
+		w.Pass(time.Second)
+		restart(w, terms, p.Job, 1)
+		w.Know("other", "home", 0, time.Minute)
+		w.Pass(3 * LeaseTTL)
+		if n := len(w.Runs["holder"]) + len(w.Runs["other"]); n != 1 {
+			t.Fatalf("the task has started %d times", n)
+		}
+		w.Lost = nil
+		if isHolderLost {
+			w.Lost = func(f Flight) bool { return f.From == "holder" || f.To == "holder" }
+		}
+		w.Pass(2 * LeaseTTL)
+		w.Know("other", "home", 0, time.Minute)
+		w.Pass(2 * time.Second)
+		isDone, ranAgain := w.Nodes["home"].Leases.Job(p.Job).IsSettled(), len(w.Runs["other"]) > 0
+		if isDone == isHolderLost || ranAgain != isHolderLost {
+			t.Errorf("the holder is lost: %v, the job is done: %v, the task ran again: %v", isHolderLost, isDone, ranAgain)
+		}
+	}
+}
