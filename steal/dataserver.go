@@ -304,7 +304,7 @@ func (v *dataServer) sendBodies(f *wire.Fetch, data [][]byte) (why string) {
 		} else if n = 1; len(data[0]) > maxBodyBytes {
 			return fmt.Sprintf("the task is %d bytes long, and the limit is %d", len(data[0]), maxBodyBytes)
 		} else {
-			err = writeChunks(v.w, v.enc, make([]byte, wire.MaxChunk), wire.Chunk{Job: f.Job, Index: lo, Name: wire.NameBody}, Memory(data[0]), func() bool { return false })
+			err = writeChunks(v.w, v.enc, wire.Chunk{Job: f.Job, Index: lo, Name: wire.NameBody}, Memory(data[0]), func() bool { return false })
 		}
 		if err != nil {
 			return err.Error()

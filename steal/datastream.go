@@ -247,10 +247,9 @@ func (f *dataStream) writeRequest(w *bufio.Writer, enc *wire.Encoder, p dataRequ
 	if p.fetch != nil {
 		return writeRecord(w, enc, *p.fetch)
 	}
-	buf := make([]byte, wire.MaxChunk)
 	isNarrow := func() bool { return f.driver.narrowLinks.has(f.key.peer) }
 	for _, s := range p.outputs {
-		if err := writeChunks(w, enc, buf, wire.Chunk{Job: s.key.job, Index: s.key.index, Attempt: s.key.attempt, Name: s.stored.Name}, s.stored.Data, isNarrow); err != nil {
+		if err := writeChunks(w, enc, wire.Chunk{Job: s.key.job, Index: s.key.index, Attempt: s.key.attempt, Name: s.stored.Name}, s.stored.Data, isNarrow); err != nil {
 			return err
 		}
 		f.driver.counters.outputsOut.Add(1)
@@ -258,21 +257,34 @@ func (f *dataStream) writeRequest(w *bufio.Writer, enc *wire.Encoder, p dataRequ
 	return writeRecord(w, enc, wire.Frame{Frame: p.report, Outputs: uint32(len(p.outputs))})
 }
 
+// A chunkBuffer has room for the data of one chunk, and for its encoded record.
+type chunkBuffer struct {
+	data   [wire.MaxChunk]byte
+	record []byte
+}
+
+var chunkBuffers = sync.Pool{New: func() any { return new(chunkBuffer) }}
+
 // writeChunks writes a blob as a sequence of chunks. c is their template and identifies the task. It compresses
 // the chunks while isNarrow returns true.
-func writeChunks(w *bufio.Writer, enc *wire.Encoder, buf []byte, c wire.Chunk, b Blob, isNarrow func() bool) error {
+func writeChunks(w *bufio.Writer, enc *wire.Encoder, c wire.Chunk, b Blob, isNarrow func() bool) error {
+	buf := chunkBuffers.Get().(*chunkBuffer)
+	defer chunkBuffers.Put(buf)
 	r := b.Reader()
 	for size := b.Len(); ; {
-		n, err := io.ReadFull(r, buf[:min(int64(len(buf)), size-c.Offset)])
+		n, err := io.ReadFull(r, buf.data[:min(wire.MaxChunk, size-c.Offset)])
 		if err != nil && !(n == 0 && size == c.Offset && err == io.EOF) {
 			return err
 		}
-		c.Data, c.IsCompressed = buf[:n], false
+		c.Data, c.IsCompressed = buf.data[:n], false
 		if n > 0 && isNarrow() {
 			c.Data, c.IsCompressed = compress.Chunk(c.Data)
 		}
 		c.Last = c.Offset+int64(n) == size
-		if err := writeRecord(w, enc, c); err != nil || c.Last {
+		if buf.record, err = enc.Append(buf.record[:0], c, wire.MaxData); err != nil {
+			return err
+		}
+		if _, err := w.Write(buf.record); err != nil || c.Last {
 			return err
 		}
 		c.Offset += int64(n)

@@ -119,7 +119,11 @@ func (c *coder) codeChunk(r *Chunk) {
 		c.Failf("a chunk of data has the negative offset %d", r.Offset)
 	}
 	c.Bool(&r.Last)
-	c.Bytes(&r.Data, MaxChunk)
+	if !c.Reading {
+		c.Bytes(&r.Data, MaxChunk)
+	} else if !c.Null() {
+		r.Data = c.Raw(MaxChunk)
+	}
 }
 
 // An Arrival is a measurement of a link: the time that a receiver has waited for a number of bytes.
@@ -263,8 +267,8 @@ type Decoder struct{ coder coder }
 // NewDecoder returns a decoder.
 func NewDecoder() *Decoder { return new(Decoder) }
 
-// Decode validates and decodes a record, given without its length prefix. The result does not refer to b. An unknown
-// kind of record is an error, because a new kind requires a new protocol version.
+// Decode validates and decodes a record, given without its length prefix. The result does not refer to b, except for
+// Chunk.Data. An unknown kind of record is an error, because a new kind requires a new protocol version.
 func (d *Decoder) Decode(b []byte) (Record, error) {
 	c := &d.coder
 	if err := c.beginRead(b); err != nil {
