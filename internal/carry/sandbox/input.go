@@ -19,8 +19,8 @@ import (
 
 // This file forwards the home's standard input to a command on a peer (see package input).
 
-// readInput reads a wire.ReplyInput. most limits the length of its data.
-func readInput(reply *bufio.Reader, most int) (says byte, data []byte, err error) {
+// readInput reads a wire.ReplyInput. q limits the length of its data, and provides the memory.
+func readInput(reply *bufio.Reader, q input.Question) (says byte, data []byte, err error) {
 	what, err := wire.ReadReplyKind(reply)
 	if err == nil && what != wire.ReplyInput {
 		err = wire.ErrProtocol
@@ -32,10 +32,10 @@ func readInput(reply *bufio.Reader, most int) (says byte, data []byte, err error
 		return 0, nil, err
 	}
 	n, err := binary.ReadUvarint(reply)
-	if err != nil || n > uint64(most) {
+	if err != nil || n > uint64(q.Most) {
 		return 0, nil, errors.Join(err, wire.ErrProtocol)
 	}
-	data = make([]byte, n)
+	data = q.Room(int(n))
 	_, err = io.ReadFull(reply, data)
 	return says, data, err
 }
@@ -51,7 +51,7 @@ func askInput(ctx context.Context, home *homeconn.Conn, q input.Question) (part 
 		b = binary.AppendUvarint(b, n)
 	}
 	err = home.Ask(ctx, func() []byte { return b }, func(reply *bufio.Reader) error {
-		says, data, err := readInput(reply, q.Most)
+		says, data, err := readInput(reply, q)
 		part = input.Part{Data: data, End: says == wire.InputEnd, Hidden: says == wire.InputHidden}
 		return err
 	})
@@ -108,7 +108,7 @@ type skipReadCheckKey struct{}
 // not a short file.
 func askInputFile(ctx context.Context, home *homeconn.Conn) (copied *os.File, at int64, err error) {
 	err = home.Ask(ctx, func() []byte { return []byte{wire.RequestInputFile} }, func(reply *bufio.Reader) error {
-		says, data, err := readInput(reply, binary.MaxVarintLen64+input.MaxShort)
+		says, data, err := readInput(reply, input.Question{Most: binary.MaxVarintLen64 + input.MaxShort})
 		if err != nil || says != wire.InputData {
 			return err
 		}

@@ -1,6 +1,9 @@
 package input
 
-import "errors"
+import (
+	"errors"
+	"slices"
+)
 
 // A Question is a request from a Pipe for the next part of the input.
 type Question struct {
@@ -8,7 +11,12 @@ type Question struct {
 	From  int64 // bytes sent to the command so far; the answer starts at this offset
 	Most  int   // maximum size of the answer in bytes; 0 means that the command has exited
 	Waits bool  // one of the command's processes is blocked waiting for input
+	// Buffer is not sent. If it has enough capacity, the answer's Data may use it, which saves an allocation for each part.
+	Buffer []byte
 }
+
+// Room returns n bytes for the data of the answer.
+func (q *Question) Room(n int) []byte { return slices.Grow(q.Buffer[:0], n)[:n] }
 
 // A Part is the answer to a Question. The zero Part means that no input is available yet. The Source returns it without
 // waiting if the command has not read everything that it was sent.

@@ -96,7 +96,7 @@ func (p *Pipe) fill(ctx context.Context) error {
 			if p.sent += int64(n); err != nil {
 				return err
 			}
-			q = Question{From: p.sent, Most: min(4*q.Most, MaxPart)}
+			q = Question{From: p.sent, Most: min(4*q.Most, MaxPart), Buffer: part.Data}
 		}
 		// After a short part no more input is ready, and asking ahead would only delay the next line of a dialogue. A
 		// command that has read nothing may never read at all.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,8 @@ type Source struct {
 	mu            sync.Mutex
 	consumedBytes int64    // bytes that the command has read; -1 if it reads a file directly and moves the offset itself
 	peeked        []byte   // bytes that follow the consumed ones, and were read without being consumed
+	peekBuffer    []byte   // the array that holds peeked
+	scratch       []byte   // receives the bytes of each peek and each read; swapped with peekBuffer if they are kept
 	ended         bool     // the end of the input was reached
 	err           error    // sticky error that makes the input unusable
 	savedInput    []byte   // the consumed bytes, while they fit in maxSavedInMemory
@@ -178,7 +181,7 @@ func (s *Source) consume(at int64) error {
 	case n > int64(len(s.peeked)):
 		return errBadOffset
 	}
-	got := make([]byte, n)
+	got := s.scratchOf(int(n))
 	for rest := got; len(rest) > 0; {
 		k, err := 0, error(nil)
 		if s.isReadable() {
@@ -196,6 +199,12 @@ func (s *Source) consume(at int64) error {
 	s.peeked = s.peeked[n:]
 	s.save(got)
 	return nil
+}
+
+// scratchOf returns n bytes that are valid until the next call.
+func (s *Source) scratchOf(n int) []byte {
+	s.scratch = slices.Grow(s.scratch[:0], n)[:n]
+	return s.scratch
 }
 
 // save saves consumed bytes, so that the command can be restarted. If they cannot be saved, a restart will fail.
@@ -248,14 +257,14 @@ func (s *Source) nextPart(q *Question) (Part, error) {
 	most := min(q.Most, MaxPart)
 	switch {
 	case s.isSeekable():
-		buf := make([]byte, most)
+		buf := q.Room(most)
 		n, err := s.file.ReadAt(buf, s.startOffset+q.From)
 		if n > 0 || err == io.EOF {
 			err = nil
 		}
 		return Part{Data: buf[:n], End: n == 0 && err == nil}, err
 	case q.From < s.consumedBytes:
-		buf := make([]byte, min(int64(most), s.consumedBytes-q.From))
+		buf := q.Room(int(min(int64(most), s.consumedBytes-q.From)))
 		n, err := s.readSaved(buf, q.From)
 		return Part{Data: buf[:n]}, err
 	case s.ended:
@@ -265,13 +274,13 @@ func (s *Source) nextPart(q *Question) (Part, error) {
 	data, err := s.peek(sent + most)
 	// Never shrink s.peeked: two attempts of the command may be asking at once.
 	if err == nil && len(data) > len(s.peeked) {
-		s.peeked = data
+		s.peeked, s.peekBuffer, s.scratch = data, s.scratch, s.peekBuffer
 	}
 	if err == nil && sent > 0 {
 		if len(data) <= sent {
 			return Part{}, unix.EAGAIN
 		}
-		return Part{Data: data[sent:]}, nil
+		return Part{Data: append(q.Buffer[:0], data[sent:]...)}, nil
 	}
 	if err == errCannotPeek {
 		if !s.isReadable() {
@@ -281,7 +290,7 @@ func (s *Source) nextPart(q *Question) (Part, error) {
 			return Part{Hidden: true}, nil
 		}
 		n := 0
-		data = make([]byte, most)
+		data = s.scratchOf(most)
 		if n, err = unix.Read(int(s.file.Fd()), data); err != nil {
 			return Part{}, err
 		}
@@ -289,7 +298,7 @@ func (s *Source) nextPart(q *Question) (Part, error) {
 		s.save(data)
 	}
 	s.ended = len(data) == 0 && err == nil
-	return Part{Data: data, End: s.ended}, err
+	return Part{Data: append(q.Buffer[:0], data...), End: s.ended}, err
 }
 
 // readSaved reads saved input, which was consumed earlier, at offset at.
@@ -308,14 +317,14 @@ func (s *Source) readSaved(buf []byte, at int64) (int, error) {
 // errCannotPeek means that the input cannot be read without consuming it.
 var errCannotPeek = errors.New("standard input is a kind of file that filch cannot read ahead in without consuming the data")
 
-// peek returns up to most bytes of the input without consuming them.
+// peek returns up to most bytes of the input without consuming them. They are in s.scratch.
 func (s *Source) peek(most int) ([]byte, error) {
 	fd := int(s.file.Fd())
 	if s.fileType == unix.S_IFSOCK {
 		if kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE); err != nil || kind != unix.SOCK_STREAM {
 			return nil, errCannotPeek
 		}
-		buf := make([]byte, most)
+		buf := s.scratchOf(most)
 		n, _, err := unix.Recvfrom(fd, buf, unix.MSG_PEEK|unix.MSG_DONTWAIT)
 		return buf[:max(n, 0)], err
 	}
@@ -399,7 +408,7 @@ func (s *Source) Preview(ctx context.Context, maxBytes int) Preview {
 		data, err := s.peek(maxBytes + 1)
 		seen = Preview{HasData: size > 0}
 		if hasEnded && size <= maxBytes && len(data) == size {
-			seen.IsWhole, seen.Data = true, data
+			seen.IsWhole, seen.Data = true, slices.Clone(data)
 		}
 		return hasEnded || size > maxBytes || size > 0 && err == errCannotPeek, nil
 	})

@@ -49,7 +49,7 @@ func (s *Source) peekPipe(most int) ([]byte, error) {
 	case err != nil || n == 0:
 		return nil, err
 	}
-	buf := make([]byte, n)
+	buf := s.scratchOf(int(n))
 	_, err = io.ReadFull(fdReader(s.teePipe[0]), buf)
 	return buf, err
 }

@@ -105,13 +105,14 @@ type fileReader struct {
 	ctx     context.Context
 	client  *client
 	fetched int64  // the number of bytes that have arrived
-	unread  []byte // the rest of the latest part
+	latest  []byte // the latest part, whose memory is reused
+	unread  []byte // the rest of that part
 }
 
 // Read implements io.Reader.
 func (r *fileReader) Read(b []byte) (int, error) {
 	if len(r.unread) == 0 {
-		part, err := r.client.ask(r.ctx, input.Question{At: r.fetched, From: r.fetched, Most: input.MaxPart})
+		part, err := r.client.ask(r.ctx, input.Question{At: r.fetched, From: r.fetched, Most: input.MaxPart, Buffer: r.latest})
 		r.fetched += int64(len(part.Data))
 		switch {
 		case err != nil:
@@ -121,7 +122,7 @@ func (r *fileReader) Read(b []byte) (int, error) {
 		case len(part.Data) == 0 || r.fetched > MaxFile:
 			return 0, errProtocol
 		}
-		r.unread = part.Data
+		r.latest, r.unread = part.Data, part.Data
 	}
 	n := copy(b, r.unread)
 	r.unread = r.unread[n:]

@@ -139,7 +139,7 @@ func (s *Source) LocalLink() Link { return Link{local: s} }
 // answer returns the part of the input that a node has asked for.
 func (s *Source) answer(ctx context.Context, q input.Question) (input.Part, error) {
 	if s.Kind == File {
-		data := make([]byte, q.Most)
+		data := q.Room(q.Most)
 		n, err := s.file.ReadAt(data, q.From)
 		if err == io.EOF {
 			return input.Part{Data: data[:n], End: n == 0}, nil

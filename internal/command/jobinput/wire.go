@@ -7,8 +7,8 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
 
-	"github.com/filchsched/filch/internal/base/framing"
 	"github.com/filchsched/filch/internal/command/input"
 )
 
@@ -24,7 +24,10 @@ type request struct {
 	Waits    bool
 }
 
-// A reply is a message of package framing that begins with one of these bytes.
+// replyHeaderSize is the size of the header of a reply: the length of the rest in four big-endian bytes, and a kind.
+const replyHeaderSize = 5
+
+// These are the kinds of replies.
 const (
 	replyData   = 'd' // the next bytes of the input follow, if any are available
 	replyEnd    = 'e'
@@ -46,6 +49,7 @@ func (r request) isValid() bool {
 
 // Serve answers the requests of one node for an input of the kind File or Stream, until its stream fails.
 func (s *Source) Serve(ctx context.Context, r *bufio.Reader, w io.Writer) error {
+	var frame []byte
 	for {
 		var req request
 		if err := binary.Read(r, binary.BigEndian, &req); err != nil {
@@ -54,23 +58,27 @@ func (s *Source) Serve(ctx context.Context, r *bufio.Reader, w io.Writer) error 
 		if !req.isValid() {
 			return errProtocol
 		}
-		part, err := s.answer(ctx, input.Question{At: req.At, From: req.From, Most: int(req.Most), Waits: req.Waits})
-		if err := framing.Write(w, encodeReply(part, err)); err != nil {
+		// The data is read straight into its place in the frame.
+		frame = slices.Grow(frame[:0], replyHeaderSize+int(req.Most))[:replyHeaderSize]
+		q := input.Question{At: req.At, From: req.From, Most: int(req.Most), Waits: req.Waits, Buffer: frame[replyHeaderSize:]}
+		kind, body := encodeReply(s.answer(ctx, q))
+		frame = append(append(binary.BigEndian.AppendUint32(frame[:0], uint32(1+len(body))), kind), body...)
+		if _, err := w.Write(frame); err != nil {
 			return err
 		}
 	}
 }
 
-func encodeReply(part input.Part, err error) []byte {
+func encodeReply(part input.Part, err error) (kind byte, body []byte) {
 	switch {
 	case err != nil:
-		return append([]byte{replyFailed}, err.Error()...)
+		return replyFailed, []byte(err.Error())
 	case part.End:
-		return []byte{replyEnd}
+		return replyEnd, nil
 	case part.Hidden:
-		return []byte{replyHidden}
+		return replyHidden, nil
 	}
-	return append([]byte{replyData}, part.Data...)
+	return replyData, part.Data
 }
 
 // roundTrip sends a question to the run, and returns the answer.
@@ -79,22 +87,27 @@ func roundTrip(stream io.ReadWriter, q input.Question) (input.Part, error) {
 	if err := binary.Write(stream, binary.BigEndian, req); err != nil {
 		return input.Part{}, err
 	}
-	reply, err := framing.Read(stream, 1+input.MaxPart)
-	if err != nil {
+	var header [replyHeaderSize]byte
+	if _, err := io.ReadFull(stream, header[:]); err != nil {
 		return input.Part{}, err
 	}
-	if len(reply) == 0 {
+	size := binary.BigEndian.Uint32(header[:])
+	if size == 0 || size > 1+input.MaxPart {
 		return input.Part{}, errProtocol
 	}
-	switch reply[0] {
+	body := q.Room(int(size) - 1)
+	if _, err := io.ReadFull(stream, body); err != nil {
+		return input.Part{}, err
+	}
+	switch header[replyHeaderSize-1] {
 	case replyData:
-		return input.Part{Data: reply[1:]}, nil
+		return input.Part{Data: body}, nil
 	case replyEnd:
 		return input.Part{End: true}, nil
 	case replyHidden:
 		return input.Part{Hidden: true}, nil
 	case replyFailed:
-		return input.Part{}, sourceError(reply[1:])
+		return input.Part{}, sourceError(body)
 	}
 	return input.Part{}, errProtocol
 }
