@@ -144,7 +144,7 @@ func proxy(a, b io.ReadWriteCloser) {
 	done := make(chan struct{}, 2)
 	for _, way := range [][2]io.ReadWriteCloser{{a, b}, {b, a}} {
 		go func() {
-			_, _ = io.Copy(&discardingWriter{to: way[0]}, way[1])
+			relay(&discardingWriter{to: way[0]}, way[1])
 			done <- struct{}{}
 		}()
 	}
@@ -152,6 +152,14 @@ func proxy(a, b io.ReadWriteCloser) {
 	a.Close()
 	b.Close()
 	<-done
+}
+
+// relay copies from r to w until r ends. Most streams carry little, so it takes a large buffer only after the first megabyte.
+func relay(w io.Writer, r io.Reader) {
+	const smallStreamBytes, largeBufferBytes = 1 << 20, 256 << 10
+	if _, err := io.CopyN(w, r, smallStreamBytes); err == nil {
+		_, _ = io.CopyBuffer(w, struct{ io.Reader }{r}, make([]byte, largeBufferBytes))
+	}
 }
 
 // A discardingWriter discards its data from the first failed write on.
