@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"github.com/filchsched/filch/exec/task"
 )
 
@@ -117,7 +115,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 		}
 	})
 	defer s.hijacked.Wait()
-	err := h.Serve(netutil.LimitListener(l, maxConnections))
+	err := h.Serve(limitListener(l, maxConnections))
 	if stop() {
 		h.Close()
 		cancel()
