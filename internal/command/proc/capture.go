@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 )
 
 // errCaptureClosed is the error for reading from a closed Capture.
@@ -14,9 +15,10 @@ var errCaptureClosed = errors.New("proc: the captured output was closed")
 // concurrently, but Close must follow the last read.
 type Capture struct {
 	mem        []byte
-	file       *os.File // if not nil, the temporary file that holds the output instead of mem
-	fileOffset int64    // offset in file at which this output begins
-	shelf      *Shelf   // set if file is shared with other captures; it then closes the file
+	file       *os.File       // if not nil, the temporary file that holds the output instead of mem
+	fileOffset int64          // offset in file at which this output begins
+	shelf      *Shelf         // set if file is shared with other captures; it then closes the file
+	inserted   []insertedFile // the parts of the stream that are in other files
 	size       int64
 	err        error // if not nil, the end of the output was lost
 	closed     bool
@@ -69,9 +71,9 @@ func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	switch {
 	case c == nil:
 		return 0, nil
-	case c.file != nil || c.closed || c.omitted > 0:
-		buf := copyBuffers.Get().(*[copyBufferSize]byte)
-		defer copyBuffers.Put(buf)
+	case c.file != nil || c.closed || c.omitted > 0 || len(c.inserted) > 0:
+		buf := fileCopyBuffers.Get().(*[fileCopyBufferSize]byte)
+		defer fileCopyBuffers.Put(buf)
 		// The struct hides any ReadFrom of w, which would ignore our buffer.
 		return io.CopyBuffer(struct{ io.Writer }{w}, c.Reader(), buf[:])
 	case len(c.mem) == 0:
@@ -84,6 +86,11 @@ func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
+// fileCopyBufferSize is how many bytes WriteTo copies at once. File systems take large writes at a lower cost for each byte.
+const fileCopyBufferSize = 256 << 10
+
+var fileCopyBuffers = sync.Pool{New: func() any { return new([fileCopyBufferSize]byte) }}
+
 // Close frees the memory and the temporary file that holds long output. Further calls do nothing.
 func (c *Capture) Close() error {
 	if c == nil || c.closed {
@@ -92,6 +99,9 @@ func (c *Capture) Close() error {
 	c.closed, c.mem = true, nil
 	if c.afterClose != nil {
 		defer c.afterClose()
+	}
+	for _, part := range c.inserted {
+		part.file.Close()
 	}
 	if f := c.file; f != nil {
 		c.file = nil
@@ -141,10 +151,8 @@ func (r *captureReader) Read(p []byte) (int, error) {
 	var err error
 	if head := c.size - int64(len(c.tail)); r.offset >= head {
 		n = copy(p, c.tail[r.offset-head:])
-	} else if c.file == nil {
-		n = copy(p, c.mem[r.offset:head])
 	} else {
-		n, err = c.file.ReadAt(p[:min(int64(len(p)), head-r.offset)], c.fileOffset+r.offset)
+		n, err = c.readAt(p[:min(int64(len(p)), head-r.offset)], r.offset)
 		switch {
 		case n > 0:
 			err = nil // the next Read returns the error again

@@ -29,6 +29,9 @@ type Spool struct {
 	lost        int64 // bytes of output that were discarded after err occurred
 	err         error // the first error while storing data
 
+	inserted      []insertedFile // the parts that stay in other files, in order; see Insert
+	insertedBytes int64
+
 	discardable, discarded int64 // how many of the first bytes may be discarded, and how many are no longer in file
 
 	limit  int64  // the most bytes to store, or 0 for no limit; see Command.OutputLimit
@@ -103,6 +106,7 @@ func (s *Spool) writeFile(p []byte) {
 // Capture returns the stored output. The Spool must not be written to afterwards.
 func (s *Spool) Capture() *Capture {
 	c := &Capture{mem: s.mem, file: s.file, fileOffset: s.fileOffset, shelf: s.shelf, size: s.storedBytes, err: s.Err()}
+	c.inserted, c.size = s.inserted, c.size+s.insertedBytes
 	if s.excess > 0 && s.err == nil {
 		c.tail = s.tail[max(0, len(s.tail)-TailBytes):]
 		c.size = s.limit/2 + int64(len(c.tail))
@@ -113,7 +117,7 @@ func (s *Spool) Capture() *Capture {
 }
 
 // Len returns how many bytes were written, lost ones included.
-func (s *Spool) Len() int64 { return s.storedBytes + s.lost }
+func (s *Spool) Len() int64 { return s.storedBytes + s.insertedBytes + s.lost }
 
 // Err returns a *Failure if the end of the stream was lost, and nil otherwise.
 func (s *Spool) Err() error {

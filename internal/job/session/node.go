@@ -443,10 +443,8 @@ func (v *runSession) writeLoop() {
 		if gone {
 			return
 		}
-		if out = now.appendNextFrames(out); len(out) == 0 {
-			continue
-		}
-		if _, err := v.conn.Write(out); err != nil {
+		var err error
+		if out, err = now.write(v.conn, out); err != nil {
 			// The run has disconnected. Its last frames may still be unread, so readLoop ends the session.
 			return
 		}

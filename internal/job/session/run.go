@@ -53,6 +53,9 @@ type Job struct {
 
 	queuedReplies []byte // frames to send before the next read from conn; only readLoop uses it
 
+	passedFiles   []*os.File   // the files that have arrived before their frames are handled; only readLoop uses it
+	numOpenPassed atomic.Int64 // how many outputs in passed files have not been closed
+
 	mu  sync.Mutex // guards buf and serializes writes to conn
 	buf []byte
 }
@@ -214,7 +217,7 @@ func (r replyFlushingReader) Read(p []byte) (int, error) {
 			j.queuedReplies = nil
 		}
 	}
-	return j.conn.Read(p)
+	return j.readWithFiles(p)
 }
 
 // closeWrite closes the sending side of the connection. The node closes its side once it has cancelled the job.
@@ -247,10 +250,13 @@ func (j *Job) pingLoop() {
 // readLoop handles the node's frames until the connection is closed.
 func (j *Job) readLoop() {
 	r := j.reader
-	arriving := make(map[outputKey]*proc.Spool)
+	arriving := make(map[outputKey]*arrivingOutput)
 	defer func() {
 		for _, s := range arriving {
-			s.Capture().Close()
+			s.capture().Close()
+		}
+		for _, file := range j.passedFiles {
+			file.Close()
 		}
 	}()
 	for j.awaitFrame(r) {
@@ -275,7 +281,20 @@ type outputKey struct {
 	stream uint8
 }
 
-func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
+// An arrivingOutput is an output whose outcome has yet to arrive. One of its fields is set.
+type arrivingOutput struct {
+	chunks *proc.Spool
+	passed *proc.Capture
+}
+
+func (o *arrivingOutput) capture() *proc.Capture {
+	if o.passed != nil {
+		return o.passed
+	}
+	return o.chunks.Capture()
+}
+
+func (j *Job) handleFrame(f *frame, arriving map[outputKey]*arrivingOutput) {
 	i := f.nums[0]
 	switch f.kind {
 	case frameOpened:
@@ -310,11 +329,13 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 	case frameOutput:
 		k := outputKey{i, uint8(f.nums[1])}
 		s := arriving[k]
-		if s == nil {
-			s = j.shelf.NewSpool(maxOutputInMemory)
+		if s == nil || s.chunks == nil {
+			s = &arrivingOutput{chunks: j.shelf.NewSpool(maxOutputInMemory)}
 			arriving[k] = s
 		}
-		_, _ = s.Write([]byte(f.text[0])) // never fails; the buffer itself reports any lost data
+		_, _ = s.chunks.Write([]byte(f.text[0])) // never fails; the buffer itself reports any lost data
+	case frameOutputFile:
+		arriving[outputKey{i, uint8(f.nums[1])}] = &arrivingOutput{passed: j.takePassedFile(f.nums[2])}
 	case frameOutcome:
 		c := core.Commit{
 			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Exit: int32(f.nums[2]), Ran: time.Duration(f.nums[3]), Fails: uint8(f.nums[4]),
@@ -326,7 +347,7 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 		var outputs []steal.Output
 		for k, s := range arriving {
 			if k.task == i {
-				outputs = append(outputs, steal.Output{Index: i, Name: k.stream, Data: s.Capture()})
+				outputs = append(outputs, steal.Output{Index: i, Name: k.stream, Data: s.capture()})
 				delete(arriving, k)
 			}
 		}

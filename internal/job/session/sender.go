@@ -3,6 +3,7 @@ package session
 import (
 	"errors"
 	"io"
+	"net"
 
 	"github.com/filchsched/filch/internal/base/cause"
 	"github.com/filchsched/filch/steal"
@@ -14,6 +15,8 @@ type outcomeSender struct {
 	remoteOutcome
 	data io.Reader // reads outputs[0]; nil until its first chunk is sent
 	buf  []byte
+
+	cannotPassFiles bool // the kernel has refused a descriptor, so all outputs are sent in chunks
 }
 
 func (s *outcomeSender) isActive() bool { return s.State != 0 }
@@ -22,6 +25,19 @@ func (s *outcomeSender) close() { steal.CloseAll(s.outputs) }
 
 // outputChunkSize is the number of bytes of output in one frame.
 const outputChunkSize = 64 << 10
+
+// write sends the encoded frames in queued, followed by the next part of the outcome, if there is one. It returns a buffer for
+// reuse.
+func (s *outcomeSender) write(conn net.Conn, queued []byte) (_ []byte, err error) {
+	if file := s.openNextOutput(conn); file != nil {
+		defer file.Close()
+		return queued, s.passFile(unixSocketOf(conn), queued, file)
+	}
+	if queued = s.appendNextFrames(queued); len(queued) > 0 {
+		_, err = conn.Write(queued)
+	}
+	return queued, err
+}
 
 // appendNextFrames appends the next frames of the outcome to b. It does nothing if no outcome is being sent.
 func (s *outcomeSender) appendNextFrames(b []byte) []byte {

@@ -39,6 +39,7 @@
 //	Describe    requests the bodies of the first tasks of a span, up to a number of bytes, under a query ID.
 //	            A limit of 0 means that the answer is for a user and does not go to a peer
 //	Output      carries a chunk of one output stream of a task that ran on a peer
+//	OutputFile  replaces the chunks of a large output. It gives the size, and comes with an open file
 //	Outcome     gives a task's state, exit code, run time, earlier failures with mayRerunBit, node, reason and
 //	            value. The state Cancelled means that the task has no outcome and returns to the run
 //	Answer      lists the peers from which another peer can get a file, in reply to Locate
@@ -119,6 +120,7 @@ const (
 	frameInputSize
 	frameLocate
 	frameRest
+	frameOutputFile
 	numFrameKinds
 )
 
@@ -159,6 +161,7 @@ var frameLayouts = [numFrameKinds]frameLayout{
 	frameDismiss:    {1, nil},
 	frameDescribe:   {4, nil},
 	frameOutput:     {2, []int{maxFrameDataLen}},
+	frameOutputFile: {3, nil},
 	frameOutcome:    {5, []int{maxFrameTextLen, maxFrameTextLen, maxFrameDataLen}},
 	frameStopped:    {0, []int{maxFrameDataLen}},
 }

@@ -255,6 +255,9 @@ func (s outputStream) WriteTo(w io.Writer) (int64, error) {
 		n, err := w.Write(b)
 		return int64(n), err
 	}
+	if capture, ok := s.Blob.(*proc.Capture); ok {
+		return capture.WriteTo(w)
+	}
 	return io.Copy(w, s.Reader())
 }
 
