@@ -7,11 +7,13 @@ import (
 	"errors"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/internal/blob/store"
 	"github.com/filchsched/filch/internal/carry/view"
 	"github.com/filchsched/filch/internal/carry/wire"
+	"github.com/filchsched/filch/internal/command/input"
 )
 
 // Serve answers the requests of a peer until the stream ends. The caller closes the stream.
@@ -239,11 +241,23 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer, per
 	if err := w.WriteByte(wire.ReplyBytes); err != nil {
 		return err
 	}
-	if _, err := io.CopyN(w, file, int64(part[1])); err != nil {
-		return err // an error in the middle of a reply has to end the stream
+	if n, err := copyInBulk(w, io.LimitReader(file, int64(part[1]))); err != nil || n < int64(part[1]) {
+		return cmp.Or(err, io.ErrUnexpectedEOF) // an error in the middle of a reply has to end the stream
 	}
 	if err := f.checkUnchanged(file, e); err != nil {
 		return wire.WriteFailure(w, err)
 	}
 	return w.WriteByte(wire.ReplyOK)
+}
+
+// copyBufferSize is how many bytes of a file or of standard input are copied at once.
+const copyBufferSize = input.MaxPart
+
+var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}
+
+// copyInBulk is like io.Copy, but needs far fewer system calls for a large file.
+func copyInBulk(w io.Writer, r io.Reader) (int64, error) {
+	buf := copyBuffers.Get().(*[copyBufferSize]byte)
+	defer copyBuffers.Put(buf)
+	return io.CopyBuffer(struct{ io.Writer }{w}, r, buf[:]) // the struct hides a ReadFrom, which would ignore the buffer
 }

@@ -307,7 +307,7 @@ func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io
 	case s.IsExtraLink():
 		n, err = f.copyStaged(wire.SparseFile{File: file}, s.firstLink, s.Size)
 	default:
-		n, err = io.Copy(wire.SparseFile{File: file}, contents)
+		n, err = io.Copy(&resultWriter{file: wire.SparseFile{File: file}}, contents)
 	}
 	if err == nil && n != s.Size {
 		err = io.ErrUnexpectedEOF

@@ -32,7 +32,9 @@ func (f *Folder) answerInput(r *bufio.Reader, w *bufio.Writer) error {
 	}
 	ctx, cancel := context.WithTimeout(f.inputCtx, inputPollTimeout)
 	defer cancel()
-	part, err := f.input.Next(ctx, input.Question{At: int64(q[0]), From: int64(q[1]), Most: int(q[2]), Waits: q[3] != 0})
+	buf := copyBuffers.Get().(*[copyBufferSize]byte)
+	defer copyBuffers.Put(buf)
+	part, err := f.input.Next(ctx, input.Question{At: int64(q[0]), From: int64(q[1]), Most: int(q[2]), Waits: q[3] != 0, Buffer: buf[:]})
 	if err != nil {
 		return wire.WriteFailure(w, err)
 	}
