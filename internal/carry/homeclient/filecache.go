@@ -5,13 +5,11 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/filchsched/filch/internal/blob/store"
 	"github.com/filchsched/filch/internal/carry/view"
@@ -181,26 +179,4 @@ func (s *Cache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
-}
-
-// copyFile copies size bytes of a result file, starting at offset from, to w, and caches them if cache is set. It
-// preserves holes.
-func (s *Cache) copyFile(w io.Writer, path string, from, size int64, cache bool) (is store.File, err error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK saves package os four system calls
-	if errors.Is(err, fs.ErrPermission) {                          // the command has made the file unreadable even for its owner
-		if info, bad := os.Lstat(path); bad == nil && os.Chmod(path, info.Mode()|0o400) == nil {
-			f, err = os.Open(path)
-		}
-	}
-	if err != nil {
-		return is, err
-	}
-	defer f.Close()
-	err = wire.CopyPieces(w, f, from, size, func(piece []byte) {
-		if cache {
-			is.Size += int64(len(piece))
-			is.Pieces = append(is.Pieces, s.storePiece(piece))
-		}
-	})
-	return is, err
 }

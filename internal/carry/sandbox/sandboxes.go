@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -340,7 +339,7 @@ func (s *Sandboxes) collectChanges(ctx context.Context, b *pooledSandbox, ran *v
 // command fails.
 func (s *Sandboxes) spoolChanges(ran *view.Result, from *homeclient.Client, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
 	spool := proc.NewSpool(wire.MaxResultMemory)
-	w := bufio.NewWriterSize(spool, wire.MaxResultMemory)
+	w := homeclient.NewResultSpool(spool, ran.OwnsFiles())
 	err := pack(w, ran.Changes)
 	if err == nil {
 		err = cmp.Or(writeTimes(w, from, ran.Times), w.Flush())

@@ -178,6 +178,9 @@ type Result struct {
 	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing
 }
 
+// OwnsFiles reports whether the files that hold the contents of the changes belong to r, so that no later command changes them.
+func (r *Result) OwnsFiles() bool { return r.removeFiles != nil }
+
 // Close deletes the files that hold the contents of the changes. Call it once they are no longer needed.
 func (r *Result) Close() {
 	if r.removeFiles != nil {

@@ -113,10 +113,16 @@ func (p *SparseEncoder) Skip(n int64) error {
 	return nil
 }
 
-func (p *SparseEncoder) Write(b []byte) (int, error) {
-	head := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(p.pendingHole)), uint64(len(b)))
+// BeginData writes the header of a segment. The caller then gives size bytes to the underlying writer.
+func (p *SparseEncoder) BeginData(size int64) error {
+	head := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(p.pendingHole)), uint64(size))
 	p.pendingHole = 0
-	if _, err := p.Writer.Write(head); err != nil {
+	_, err := p.Writer.Write(head)
+	return err
+}
+
+func (p *SparseEncoder) Write(b []byte) (int, error) {
+	if err := p.BeginData(int64(len(b))); err != nil {
 		return 0, err
 	}
 	return p.Writer.Write(b)
