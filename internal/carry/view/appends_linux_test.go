@@ -4,16 +4,19 @@ package view
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io/fs"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/internal/command/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // openat2 returns a shell command that opens a path with that system call.
@@ -87,8 +90,13 @@ func TestAnAppendCreatesAnOrdinaryFile(t *testing.T) {
 // TestALargeFileIsFetchedOnlyIfAnAppendIsNotAll compares a command's output and files with those of the same command on the
 // home node.
 func TestALargeFileIsFetchedOnlyIfAnAppendIsNotAll(t *testing.T) {
+	t.Run("as the same user", func(t *testing.T) { testAppendsToALargeFile(t, nil) })
+	t.Run("in a user namespace", func(t *testing.T) { testAppendsToALargeFile(t, &proc.User{Name: "guest", UID: 2345, GID: 2345}) })
+}
+
+func testAppendsToALargeFile(t *testing.T, user *proc.User) {
 	h := newHome(t)
-	v, r := h.view(t), newRunner(t)
+	v, r := h.viewAs(t, user), newRunner(t)
 	for script, isFetched := range map[string]bool{
 		"echo a >>d/log; echo b >>d/log":                         false,
 		": >>d/log":                                              false,
@@ -109,6 +117,9 @@ func TestALargeFileIsFetchedOnlyIfAnAppendIsNotAll(t *testing.T) {
 		"mv d e; mkdir d; echo a >>e/log; echo b >>d/log":        true,
 		`perl -e 'open F, ">>d/log"; truncate F, 70000 or die'`:  true,
 	} {
+		if user != nil && strings.Contains(script, "mv d e") {
+			continue // only root's overlay can move a directory
+		}
 		h.begin(t, "mkdir d; seq 50000 >d/log")
 		original, err := os.ReadFile(h.path(project + "/d/log"))
 		if err != nil {
@@ -147,5 +158,25 @@ func TestAHiddenRewriteOfAHollowCopyRunsAtHome(t *testing.T) {
 	defer res.Close()
 	if len(res.Needs) != 1 || res.Needs[0].Why != errHiddenRewrite || !res.Needs[0].AtHome() || len(res.Changes) > 0 {
 		t.Errorf("%v, needs %v\n%s", res.Err, res.Needs, summary(res.Changes))
+	}
+}
+
+// TestACancelledCommandNeverReadsAHollowCopy: its changes may still be applied.
+func TestACancelledCommandNeverReadsAHollowCopy(t *testing.T) {
+	h := newHome(t)
+	v, r := h.view(t), newRunner(t)
+	h.begin(t, "seq 50000 >log")
+	running, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c := proc.Command{Dir: project, Env: environ, Grace: time.Minute, Printed: new(proc.Printed)}
+	c.Argv = []string{"sh", "-c", "trap 'head -n 1 log; exit' TERM; echo a >>log; echo ready; while :; do sleep 0.01; done"}
+	ended := make(chan Result)
+	go func() { ended <- v.Run(WithCollection(running, t.Context()), r, c) }()
+	steady.Until(t, "the command is ready", c.Printed.HasOutput)
+	cancel()
+	res := <-ended
+	defer res.Close()
+	if got := text(res.Stdout); got != "ready\n1\n" {
+		t.Errorf("the command has printed %.40q, and needs %v", got, res.Needs)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/carry/view/files"
 	"github.com/filchsched/filch/internal/carry/view/tree"
 )
@@ -143,17 +144,19 @@ func (c *hollowCopy) open(flags uint64) (*os.File, error) {
 	return openBeneath(c.dir, path.Base(c.path), flags|unix.O_NONBLOCK)
 }
 
-// find returns the copy that is still hollow, and that the home node or the command has at a path. It returns nil if there is
-// none.
+func (h *hollowCopies) named(name string) []*hollowCopy {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.byName[name]
+}
+
+// find returns the copy that the command has at a path if it is still hollow, and otherwise nil.
 func (h *hollowCopies) find(at string) *hollowCopy {
 	if h == nil {
 		return nil
 	}
-	h.mu.Lock()
-	candidates := h.byName[path.Base(at)]
-	h.mu.Unlock()
-	for _, c := range candidates {
-		if (c.path == at || c.isIn(h.command.appends.upperDir, path.Dir(at))) && c.isHollow() {
+	for _, c := range h.named(path.Base(at)) {
+		if c.isIn(h.command.appends.upperDir, path.Dir(at)) && c.isHollow() {
 			return c
 		}
 	}
@@ -173,26 +176,23 @@ func (c *hollowCopy) isHollow() bool {
 	return !c.isFilled
 }
 
-// fillOrAbort is like fill for a running command, which it aborts if the contents are not available.
+// fillOrAbort fills the copies that the home node or the running command has at a path. It aborts the command if that fails.
 func (h *hollowCopies) fillOrAbort(at string) {
 	if h == nil {
 		return
 	}
-	if err := h.fill(h.command.ctx, at); err != nil && h.command.ctx.Err() == nil {
-		h.command.abort(at, err)
-	}
-}
-
-// fill gives the hollow copies at a path their original contents.
-func (h *hollowCopies) fill(ctx context.Context, at string) error {
-	for c := h.find(at); c != nil; c = h.find(at) {
+	ctx, _ := Collection(h.command.ctx, task.Done) // a cancelled command may still use its files while it cleans up
+	for _, c := range h.named(path.Base(at)) {
+		if c.path != at && !c.isIn(h.command.appends.upperDir, path.Dir(at)) {
+			continue
+		}
 		if err := c.fill(ctx, h.command.filesAtStart); err != nil {
-			return err
+			h.command.abort(at, err)
 		}
 	}
-	return nil
 }
 
+// fill gives the copy its original contents, unless it has them.
 func (c *hollowCopy) fill(ctx context.Context, home filesAtStart) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -292,7 +292,7 @@ func (l *changeCollector) settleHollowCopies(ctx context.Context) {
 		}
 		var err error
 		if i.File != "" && i.Mode&fs.ModeAppend == 0 {
-			err = l.appends.hollow.fill(ctx, i.Path)
+			err = c.fill(ctx, l.filesAtStart)
 		} else {
 			err = c.check()
 		}

@@ -135,7 +135,10 @@ func (h *home) Look(_ context.Context, path string) (tree.Entry, error) {
 	return h.entry(path)
 }
 
-func (h *home) Open(_ context.Context, path string, e *tree.Entry) (files.Contents, error) {
+func (h *home) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
 	h.opened.Store(path, true)
 	if h.closed[path] {
 		return nil, files.ErrUnreadable
