@@ -328,8 +328,9 @@ func TestARestartedHomeWaitsForAnOutcomeInTransit(t *testing.T) {
 		w.Step("holder", Finished{Piece: p, State: task.Done, Ran: time.Second})
 		w.Pass(time.Second)
 		restart(w, terms, p.Job, 1)
+		w.Pass(2 * LeaseTTL)
 		w.Know("other", "home", 0, time.Minute)
-		w.Pass(3 * LeaseTTL)
+		w.Pass(2 * time.Second)
 		if n := len(w.Runs["holder"]) + len(w.Runs["other"]); n != 1 {
 			t.Fatalf("the task has started %d times", n)
 		}
