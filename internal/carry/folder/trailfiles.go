@@ -87,7 +87,7 @@ func (f *Folder) extendTrail(program string, news []wire.PathValue) {
 }
 
 // extendTrailFile appends the new ones among paths to a trail, until it has most. It ignores errors, because peers can also
-// request one file after another.
+// request one file after another. Blocks leave half of the room to files, from which a partial snapshot is chosen.
 func extendTrailFile(at string, paths []string, most int) {
 	all := loadTrail(at)
 	before, has := len(all), make(map[string]bool)
@@ -95,7 +95,11 @@ func extendTrailFile(at string, paths []string, most int) {
 		has[path] = true
 	}
 	for _, path := range paths {
-		if !has[path] && len(all) < most {
+		limit := most
+		if wire.IsBlockPath(path) {
+			limit = most / 2
+		}
+		if !has[path] && len(all) < limit {
 			has[path], all = true, append(all, path)
 		}
 	}

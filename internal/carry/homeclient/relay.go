@@ -43,14 +43,16 @@ func (s *Client) usesReferrals() bool {
 }
 
 // mayReferRanges is like usesReferrals, but also allows referrals for large ranges while the link has not shown its rate.
-// Otherwise each new node of a site would fetch its first files from the home.
+// Otherwise each new node of a site would fetch its first files from the home. It always allows them for blocks, which
+// peers cannot exchange as they do the pieces of a whole file.
 func (s *Client) mayReferRanges(all []*rangeRead) bool {
 	if s.usesReferrals() {
 		return true
 	}
 	canRefer := s.Link != nil && s.Cache.Store != nil && s.DialRelay != nil
 	isLarge := func(r *rangeRead) bool { return len(r.buf) >= wire.MinSizeForLocality }
-	return canRefer && s.Link.MayProveNarrow(time.Now()) && slices.ContainsFunc(all, isLarge)
+	isBlock := func(r *rangeRead) bool { return wire.IsBlockPath(r.entry.Path) }
+	return canRefer && (slices.ContainsFunc(all, isBlock) || s.Link.MayProveNarrow(time.Now()) && slices.ContainsFunc(all, isLarge))
 }
 
 // relaySource returns the list of the contents that this node passes on for the client's home.

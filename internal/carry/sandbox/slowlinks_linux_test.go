@@ -211,6 +211,44 @@ func TestAnEnvironmentInTheProjectIsReadAheadOnlyOnFarLinks(t *testing.T) {
 	}
 }
 
+// TestWhichFilesArriveInBlocks also checks that a second peer gets the blocks from the first one.
+func TestWhichFilesArriveInBlocks(t *testing.T) {
+	const packages = ".venv/lib/python3.15/site-packages/"
+	contents := noise(1, 4*wire.LargeFileSize)
+	for _, c := range []struct {
+		name                  string
+		isInProject, inBlocks bool
+		verdict               link.Verdict
+	}{
+		{name: "libbig.so.1.2", inBlocks: true},
+		{name: "libbig.so", verdict: link.Verdict{Far: true}},
+		{name: "big.dat"},
+		{name: "big.dat", verdict: link.Verdict{Narrow: true}, inBlocks: true},
+		{name: packages + "big.so", isInProject: true, inBlocks: true},
+		{name: packages + "big.dat", isInProject: true, verdict: slowLink},
+		{name: "build/libbig.so", isInProject: true},
+	} {
+		h := newFarHome(t, nil)
+		if c.isInProject {
+			h.lib = h.project
+		}
+		h.write(map[string]string{c.name: contents})
+		var sent [2]int64
+		for i := range sent {
+			p := h.peer(fmt.Sprint("peer", i))
+			p.client.Link = link.Fixed(c.verdict)
+			if h.readAt(p, c.name, 10, 20) != contents[10:30] {
+				t.Errorf("%+v: the bytes differ", c)
+			}
+			new(Sandboxes).awaitPrefetch(p.machineClient)
+			sent[i] = p.in.Load()
+		}
+		if inBlocks := sent[0] < wire.LargeFileSize; inBlocks != c.inBlocks || inBlocks && sent[1] >= wire.BlockSize {
+			t.Errorf("%+v: the home has sent %d bytes to the peers", c, sent)
+		}
+	}
+}
+
 func TestALibraryArrivesInBlocks(t *testing.T) {
 	library := noise(1, 8*wire.LargeFileSize+5)
 	h := newFarHome(t, map[string]string{"big.so": library})
