@@ -3,7 +3,6 @@ package pieces
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -70,11 +69,7 @@ func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func()
 // fetchOnce calls fetch, or waits for another caller that is already fetching f. A nil result does not guarantee that
 // the file is complete, because that caller may have given up.
 func (x *Exchange) fetchOnce(ctx context.Context, key Key, f store.File, fetch func() error) error {
-	all := sha256.New()
-	for _, h := range f.Pieces {
-		all.Write(h[:])
-	}
-	id := store.Hash(all.Sum(nil))
+	id := sumOf(f.Pieces)
 	x.mu.Lock()
 	other := x.activeFetches[id]
 	mine := &activeFetch{key: key, pieces: f.Pieces, done: make(chan struct{})}
@@ -209,7 +204,7 @@ func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) er
 			break
 		}
 		buf, err := readPiece(r, buf, p.Size)
-		if why := new(refusal); errors.As(err, &why) {
+		if why := new(Refusal); errors.As(err, &why) {
 			refused = err
 			free <- buf
 			continue
@@ -237,34 +232,48 @@ func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) er
 	return refused
 }
 
-// A refusal is a member's reason for not sending a piece of a file.
-type refusal struct{ reason string }
+// A Refusal is a member's reason for not sending a value or a piece of a file.
+type Refusal struct{ Reason string }
 
-func (r *refusal) Error() string { return r.reason }
+func (r *Refusal) Error() string { return r.Reason }
 
 // readPiece reads the response for one piece of a file. It reuses buf if that is large enough.
 func readPiece(r io.Reader, buf []byte, size int64) ([]byte, error) {
-	var head [4]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+	var announced uint32
+	if err := binary.Read(r, binary.BigEndian, &announced); err != nil {
 		return buf, describeStreamError(err)
 	}
-	if n := int64(binary.BigEndian.Uint32(head[:])); n == size {
-		if int64(cap(buf)) < size {
-			buf = make([]byte, size)
-		}
-		_, err := io.ReadFull(r, buf[:size])
-		return buf[:size], describeStreamError(err)
-	} else if n != 0 {
+	if announced == 0 {
+		return buf, readRefusal(r)
+	}
+	if int64(announced) != size {
 		return buf, store.ErrDamaged
 	}
-	if _, err := io.ReadFull(r, head[:2]); err != nil {
-		return buf, describeStreamError(err)
+	if int64(cap(buf)) < size {
+		buf = make([]byte, size)
 	}
-	why := make([]byte, min(binary.BigEndian.Uint16(head[:2]), maxReasonLen))
+	buf = buf[:size]
+	for at := 0; at < len(buf); {
+		n, err := readChunk(r, buf[at:])
+		if err != nil {
+			return buf, err
+		}
+		at += n
+	}
+	return buf, nil
+}
+
+// readRefusal reads a reason, and returns it as a referral or a *Refusal.
+func readRefusal(r io.Reader) error {
+	var length uint16
+	if err := binary.Read(r, binary.BigEndian, &length); err != nil {
+		return describeStreamError(err)
+	}
+	why := make([]byte, min(length, maxReasonLen))
 	if _, err := io.ReadFull(r, why); err != nil {
-		return buf, describeStreamError(err)
+		return describeStreamError(err)
 	}
-	return buf, cmp.Or[error](referral.Parse(string(why)), &refusal{string(why)})
+	return cmp.Or[error](referral.Parse(string(why)), &Refusal{string(why)})
 }
 
 // describeStreamError replaces the errors for a truncated or stalled stream with messages for users.

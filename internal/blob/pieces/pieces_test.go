@@ -171,6 +171,7 @@ func TestAnotherMemberGoesOn(t *testing.T) {
 		all[1].net.HandleStreams("/pieces", func(s gossip.Stream) {})
 		all[2].net.HandleStreams("/pieces", func(s gossip.Stream) {
 			s.Write(binary.BigEndian.AppendUint32(nil, store.PieceSize))
+			s.Write(binary.BigEndian.AppendUint32(nil, store.PieceSize))
 			s.Write(make([]byte, store.PieceSize))
 			io.Copy(io.Discard, s)
 		})
@@ -296,7 +297,7 @@ func (s *script) Close() error                     { s.over = true; return nil }
 
 // FuzzRead: the answer of a member is the piece, a reason, or an error; it takes no more memory than the piece has.
 func FuzzRead(f *testing.F) {
-	f.Add([]byte("\x00\x00\x00\x05hello"), int64(5))
+	f.Add([]byte("\x00\x00\x00\x05\x00\x00\x00\x05hello"), int64(5))
 	f.Add([]byte("\x00\x00\x00\x00\x00\x02no"), int64(5))
 	f.Fuzz(func(t *testing.T, b []byte, size int64) {
 		if size < 1 || size > store.PieceSize {

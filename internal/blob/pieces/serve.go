@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -25,7 +24,7 @@ type Key [16]byte
 // A Source opens piece i of a file that is not in the store. It need not verify the piece, because the receiver does.
 type Source func(i int) (io.ReadCloser, error)
 
-// An Exchange serves the pieces of files to other members and fetches pieces from them. Create it with New. Its methods
+// An Exchange serves values and the pieces of files to other members, and fetches them. Create it with New. Its methods
 // may be called concurrently.
 type Exchange struct {
 	// MayUseKey, if not nil, reports whether a member may read the files under a key. Set it before the first call of Serve.
@@ -38,12 +37,13 @@ type Exchange struct {
 	openStore func() (*store.Store, error)
 	dial      func(ctx context.Context, member string) (gossip.Stream, error)
 
-	mu     sync.Mutex // guards shares, fetchedKeys and activeFetches
+	mu     sync.Mutex // guards shares, fetchedKeys, activeFetches and finders
 	shares map[Key]*sharedPieceSet
 	// fetchedKeys lists the keys of files that are shared only because this node fetched them, least recently fetched
 	// first.
 	fetchedKeys   list.List
 	activeFetches map[store.Hash]*activeFetch
+	finders       map[Owner]Finder
 
 	sent, received atomic.Uint64 // the total bytes of file contents that were transferred
 }
@@ -51,7 +51,10 @@ type Exchange struct {
 // New returns an Exchange. open returns this process's store, and may open it on the first call. dial opens a stream
 // that the member passes to Serve.
 func New(open func() (*store.Store, error), dial func(ctx context.Context, member string) (gossip.Stream, error)) *Exchange {
-	return &Exchange{openStore: open, dial: dial, shares: make(map[Key]*sharedPieceSet), activeFetches: make(map[store.Hash]*activeFetch)}
+	return &Exchange{
+		openStore: open, dial: dial,
+		shares: make(map[Key]*sharedPieceSet), activeFetches: make(map[store.Hash]*activeFetch), finders: make(map[Owner]Finder),
+	}
 }
 
 // A sharedPieceSet is the set of file pieces that members may read with one key.
@@ -76,8 +79,8 @@ const (
 	// idleTimeout is how long the other side of a stream may stall while sending or reading.
 	idleTimeout = 20 * time.Second
 
-	// maxReasonLen is the maximum length in bytes of a member's reason for refusing a piece of a file.
-	maxReasonLen = 500
+	// maxReasonLen is the maximum length in bytes of a member's reason for a refusal.
+	maxReasonLen = 4096
 )
 
 // Share lets members that know key read a file, until Unshare is called. The pieces are read from the given Source or,
@@ -173,7 +176,7 @@ func (x *Exchange) open(key Key, h store.Hash) (io.ReadCloser, int64, error) {
 	return r, p.Size, nil
 }
 
-// Serve sends the file pieces that a fetching member requests on s, and then closes the stream.
+// Serve sends the value or the file pieces that a fetching member requests on s, and then closes the stream.
 func (x *Exchange) Serve(s gossip.Stream) {
 	if err := x.serve(s); err != nil {
 		s.Reset()
@@ -191,7 +194,7 @@ func (x *Exchange) serve(s gossip.Stream) error {
 	if x.MayUseKey != nil && !x.MayUseKey(s.Peer(), key) {
 		return errNotShared
 	}
-	buf := make([]byte, 64<<10)
+	out := &chunkWriter{to: in}
 	isReferred := false
 	for isFirst := true; ; isFirst = false {
 		var h store.Hash
@@ -202,6 +205,8 @@ func (x *Exchange) serve(s gossip.Stream) error {
 		}
 		var referred error
 		switch {
+		case h == valueMark:
+			return x.serveValue(in, s.Peer().String(), key)
 		case h == referredMark:
 			isReferred = true
 			continue
@@ -213,7 +218,7 @@ func (x *Exchange) serve(s gossip.Stream) error {
 		if referred != nil {
 			return refuse(in, referred)
 		}
-		if err := x.send(in, key, h, buf); err != nil {
+		if err := x.send(out, key, h); err != nil {
 			return err
 		}
 	}
@@ -262,7 +267,7 @@ func (x *Exchange) isFetching(key Key, h store.Hash) bool {
 	return false
 }
 
-// refuse writes the reason for not sending a piece.
+// refuse writes the reason for not sending a value or a piece.
 func refuse(to io.Writer, reason error) error {
 	why := reason.Error()
 	why = why[:min(len(why), maxReasonLen)]
@@ -271,20 +276,17 @@ func refuse(to io.Writer, reason error) error {
 }
 
 // send writes the response for one piece of a file. An error aborts the stream.
-func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
+func (x *Exchange) send(out *chunkWriter, key Key, h store.Hash) error {
 	r, size, err := x.open(key, h)
 	if err != nil {
-		return refuse(to, err)
+		return refuse(out.to, err)
 	}
 	defer r.Close()
-	if _, err := to.Write(binary.BigEndian.AppendUint32(nil, uint32(size))); err != nil {
+	if _, err := out.to.Write(binary.BigEndian.AppendUint32(nil, uint32(size))); err != nil {
 		return err
 	}
-	n, err := io.CopyBuffer(to, io.LimitReader(r, size), buf)
+	n, err := out.copyFrom(r, size)
 	x.sent.Add(uint64(n))
-	if err == nil && n < size {
-		err = fmt.Errorf("file chunk %v has %d bytes instead of %d: %w", h, n, size, io.ErrUnexpectedEOF)
-	}
 	return err
 }
 
