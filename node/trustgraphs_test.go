@@ -75,7 +75,7 @@ func TestGraphsRunOnRestrictedMembers(t *testing.T) {
 
 func TestCallsThatShareAFetchShareItsFailure(t *testing.T) {
 	withTwoCameras(t, func(t *testing.T, nodes []*Node) {
-		nodes[1].network.Wire.HandleStreams(gate.WireName("/filch/held/1"), func(gossip.Stream) {}) // it never answers
+		nodes[1].network.Wire.HandleStreams(gate.WireName("/filch/pieces/1"), func(gossip.Stream) {}) // it never answers
 		start := time.Now()
 		var calls sync.WaitGroup
 		for range 20 {

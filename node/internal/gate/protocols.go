@@ -57,7 +57,6 @@ var allowed = map[protocol.ID]direction{
 	"/filch/folders/1":   fromRestricted,
 	"/filch/pieces/1":    withTrusted,
 	"/filch/set-aside/1": fromRestricted,
-	"/filch/held/1":      withTrusted,
 	"/filch/held-keys/1": withTrusted,
 
 	// A trusted member can inspect and drain a restricted one, but sends it no job (package peerapi).

@@ -63,17 +63,11 @@ func (x Exchange) Probe(ctx context.Context, node string, timeout time.Duration)
 
 // answers reports whether a node answers within the timeout.
 func (x Exchange) answers(ctx context.Context, node string, timeout time.Duration) bool {
-	_, answered := x.stillHas(ctx, Ref{Node: node}, timeout)
-	return answered
-}
-
-// stillHas asks a node whether it stores a result, and reports whether it has answered within the timeout.
-func (x Exchange) stillHas(ctx context.Context, at Ref, timeout time.Duration) (has, answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers, err := x.askAboutKeys(ctx, at.Node, askHas, []Key{at.Key})
+	_, err := x.askAboutKeys(ctx, node, askHas, []Key{{}})
 	// A node that declines the protocol has shown that it is alive.
-	return err == nil && answers[0] == yes, err == nil || errors.As(err, new(multistream.ErrNotSupported[protocol.ID]))
+	return err == nil || errors.As(err, new(multistream.ErrNotSupported[protocol.ID]))
 }
 
 // askAboutKeys asks a node one question of keysProtocol about each key. If it fails, it returns the answers that it has
