@@ -65,6 +65,9 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	if sandboxes.AwaitLastVersions(ctx) != nil {
 		n.log.Warn("the node is shutting down before it has sent the last checkpoints of its commands")
 	}
+	if sandboxes.Shelf.HandOver(ctx) != nil {
+		n.log.Warn("the node is shutting down before it has handed over all results of Python calls, so these may run again")
+	}
 	<-handed
 	// The first HandOver has missed the results of calls with outcomes that were still on their way to the home node.
 	if lost := x.HandOver(ctx); lost > 0 {

@@ -4,7 +4,7 @@
 // The program listens on a Unix socket. A local command gets a connection to that socket, and a remote command gets one
 // that its node and the run relay. A command must write frames: one byte for the kind, a little-endian length of eight
 // bytes, and the contents. Its node inserts the two empty frames Remote and Written. The program writes frames of the same form,
-// of which the node looks only at the kinds (feeder.go).
+// of which the node looks only at the kinds (feeder.go). The depot of a node (package depot) connects to the same socket.
 //
 // This package exists for filch itself, and is not recommended for other programs.
 package channel

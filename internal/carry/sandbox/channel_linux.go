@@ -2,12 +2,15 @@ package sandbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"sync"
 	"syscall"
 
 	"github.com/filchsched/filch/internal/carry/channel"
+	"github.com/filchsched/filch/internal/carry/depot"
 	"github.com/filchsched/filch/internal/carry/homeconn"
 	"github.com/filchsched/filch/internal/carry/view"
 	"github.com/filchsched/filch/internal/command/proc"
@@ -34,6 +37,14 @@ func (s *Sandboxes) withChannel(ctx context.Context, at Place, c proc.Command, r
 
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	detach, err := s.attachToDepot(running, at, nodeEnd, fail)
+	if err != nil {
+		return new(cannotRunResult(err))
+	}
+	defer func() {
+		fail(nil)
+		detach()
+	}()
 	files, sent := &view.Rechecker{Ignore: mayStayOutdated}, make(chan struct{})
 	recheck := func() error { return files.Recheck(context.WithValue(running, skipReadCheckKey{}, true)) }
 	feeder := &channel.Feeder{Command: nodeEnd, Recheck: recheck, SetResting: func(on bool) bool {
@@ -71,4 +82,26 @@ func (s *Sandboxes) withChannel(ctx context.Context, at Place, c proc.Command, r
 	case <-running.Done():
 	}
 	return nil
+}
+
+// attachToDepot lets a command with a channel ask for the large values of its job. The caller must call detach after ctx
+// has ended.
+func (s *Sandboxes) attachToDepot(ctx context.Context, at Place, nodeEnd *os.File, fail func(error)) (detach func(), err error) {
+	dial := func(ctx context.Context) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, at.Key) }
+	values := s.Shelf.Join(depot.Job{Home: at.Home, Key: at.Key, Dial: dial})
+	wait, err := values.Attach(ctx, nodeEnd, func(err error) {
+		if errors.Is(err, depot.ErrNoRoom) {
+			fail(sendHome(err))
+		} else {
+			fail(&Later{why: err})
+		}
+	})
+	if err != nil {
+		values.Leave()
+		return nil, err
+	}
+	return func() {
+		wait()
+		values.Leave()
+	}, nil
 }

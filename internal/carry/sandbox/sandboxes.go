@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/internal/blob/store"
 	"github.com/filchsched/filch/internal/carry/checkpoint"
 	"github.com/filchsched/filch/internal/carry/connections"
+	"github.com/filchsched/filch/internal/carry/depot"
 	"github.com/filchsched/filch/internal/carry/homeclient"
 	"github.com/filchsched/filch/internal/carry/setaside"
 	"github.com/filchsched/filch/internal/carry/snapshots"
@@ -58,6 +59,8 @@ type Sandboxes struct {
 	Notice func(what string, why error)
 	// Keeper keeps the files of commands with Place.NodeDirs. If it is nil, they are discarded like those of other commands.
 	Keeper *setaside.Keeper
+	// Shelf keeps the large values of commands with a channel, which need it. Close closes it.
+	Shelf *depot.Shelf
 
 	cpuFeatures string       // replaces native.Features in tests
 	fakeNetwork networkWatch // replaces the watches of connections in tests
@@ -570,6 +573,7 @@ func (s *Sandboxes) Close() {
 		}
 	}
 	s.liveSandboxes.Wait()
+	s.Shelf.Close()
 	if s.cache != nil {
 		s.cache.Close()
 	}

@@ -469,6 +469,7 @@ func (t *Transfers) NewSandboxes() *sandbox.Sandboxes {
 	s := &sandbox.Sandboxes{
 		Self: t.node.ID, Name: t.node.Name, Memory: t.node.Memory, Store: t.node.OpenStore, Rooms: sandboxRooms(t.node.Dir),
 		Dial: t.dialFiles, DialRelay: t.dialRelay, Near: t.fetchFromNearby, Distance: t.distanceTo, Keeper: t.Keeper,
+		Shelf:  t.newShelf(),
 		Notice: func(what string, why error) { t.node.Log.Info(what, "why", why) },
 	}
 	t.sandboxes.Store(s)

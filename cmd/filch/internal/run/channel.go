@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/filchsched/filch/internal/carry/depot"
 	"github.com/filchsched/filch/internal/carry/folder"
 )
 
@@ -19,6 +20,14 @@ type channelDir string
 const channelDirPrefix = "filch-python-"
 
 func (d channelDir) socket() string { return filepath.Join(string(d), "channel") }
+
+// arguments returns the source of the program's large arguments, or nil without the flag.
+func (d channelDir) arguments() *depot.Source {
+	if d == "" {
+		return nil
+	}
+	return depot.NewSource(filepath.Join(string(d), "blobs"))
+}
 
 // dial returns the standard input for a local command.
 func (d channelDir) dial() (*os.File, error) {

@@ -164,7 +164,7 @@ func (d *distributor) serveFiles(plan *jobspec.Plan) (err error) {
 		return err
 	}
 	d.peerStreams = d.carry.streamServer
-	d.peerStreams.channels = o.channels
+	d.peerStreams.channels, d.peerStreams.arguments = o.channels, o.channels.arguments()
 	folder.Give(d.carry.ctx, o.stdin)
 	if render.IsTerminal(d.run.streams.err) || o.channels != "" { // the Python library decides whether to show transfers
 		d.downloads = new(downloadTracker)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/internal/carry/channel"
+	"github.com/filchsched/filch/internal/carry/depot"
 	"github.com/filchsched/filch/internal/carry/folder"
 	"github.com/filchsched/filch/internal/carry/wire"
 	"github.com/filchsched/filch/internal/command/jobinput"
@@ -22,12 +23,13 @@ import (
 // A streamServer accepts the streams that peers open to a run, to fetch files or input, or to send the output of running
 // commands. The run's node relays them.
 type streamServer struct {
-	runKey   wire.Key         // identifies this run to peers
-	files    *folder.Folder   // nil without --carry
-	output   live.Receiver    // nil if output is printed only when a command ends
-	input    *jobinput.Source // nil unless the commands fetch their standard input from the run
-	channels channelDir       // empty unless the commands have channels
-	assigned core.Terms       // only Each is set, if the tasks belong to particular nodes
+	runKey    wire.Key         // identifies this run to peers
+	files     *folder.Folder   // nil without --carry
+	output    live.Receiver    // nil if output is printed only when a command ends
+	input     *jobinput.Source // nil unless the commands fetch their standard input from the run
+	channels  channelDir       // empty unless the commands have channels
+	arguments *depot.Source    // nil unless the commands have channels
+	assigned  core.Terms       // only Each is set, if the tasks belong to particular nodes
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -113,6 +115,8 @@ func (s *streamServer) answer(r *bufio.Reader, conn net.Conn) {
 		_ = live.Receive(r, conn, output)
 	case first[0] == channel.Marker && s.channels != "":
 		_ = channel.Serve(r, conn, s.channels.socket())
+	case first[0] == depot.Marker && s.arguments != nil:
+		_ = s.arguments.Serve(r, conn)
 	case first[0] == jobinput.Marker && s.input != nil:
 		_ = s.input.Serve(s.ctx, r, conn)
 	case s.files != nil:

@@ -79,7 +79,7 @@ class dask:
                 values[key] = task()
             else:
                 try:
-                    values[key] = batch.submit(task, {name: values[name] for name in task.dependencies})
+                    values[key] = batch.submit(key_split(key), task, {name: values[name] for name in task.dependencies})
                 except (TypeError, pickle.PicklingError) as error:
                     problem = f"the task {key!r} cannot be sent to another process ({error})"
                     raise TypeError(f"{problem}: if it saves data, {STORE_REMEDY}") from error

@@ -17,7 +17,7 @@ INITIALIZE = b"J"  # the initializer and its arguments, if there is one
 DEFINITION = b"G"  # the number and the value of a global of the script
 FORGET_DEFINITION = b"K"  # the number of a definition that is no longer needed
 BIND = b"V"  # the Bindings that the next initializer, function or call needs
-BLOB = b"B"  # the number and the contents of a large value
+BLOB = b"B"  # the number and the contents of a large value that only one call takes
 FORGET = b"D"  # the number of a large value that is no longer needed
 FUNCTION = b"F"  # the function of the following calls
 PREPARE = b"P"  # import what the function needs, and answer READY
@@ -30,6 +30,7 @@ STORE = b"s"  # the number and the pickle of a result that several calls will ta
 MAKE_OFFERS = b"a"  # send OFFER for each large result from now on
 VERDICT = b"m"  # the number under which the worker keeps the result that it has offered; empty if it must send it
 FETCH = b"e"  # the number of a kept result that the worker must send, even during a call
+DEPOSIT = b"w"  # the number of a kept result that the worker must give to its depot, even during a call
 UNCHECKED = b"b"  # further frames, which the node then passes on without checking any file
 FREE = b"x"  # the number of a kept result that is no longer needed
 
@@ -40,7 +41,7 @@ WAKE = b"k"  # the worker needs its cores again
 DISMISSED = b"d"  # the node asks the executor to retire the worker
 
 # From a worker to the executor.
-HELLO = b"H"
+HELLO = b"H"  # the number of its task, its token, and the ID of its depot
 READY = b"Y"  # how many bytes of results the worker can keep
 BAD_INITIALIZER = b"Z"
 RESULT = b"R"  # the run time, and the pickled result
@@ -68,13 +69,22 @@ TRACK = b"t"  # a request to the caller's resource tracker
 REMOTE = b"N"  # the worker runs on another node
 WRITTEN = b"W"  # the worker has changed a file, which reaches this machine only when the worker exits
 
+# Between the executor and a depot (see internal/carry/depot), which also understands FETCH and FREE. It sends VALUE,
+# and DISMISSED when its node shuts down.
+DEPOT = b"Q"  # the depot's first frame: its ID, and its node's
+IMPORT = b"<"  # the number, the size and the key of a result, and the node from which the depot must get it
+STORED = b"+"  # the number of a result that has arrived after IMPORT or DEPOSIT, and the key for importing it
+REFUSED = b"-"  # the number of a result that has not arrived; a further byte blames the worker or node that has it
+DEPOT_ID_BYTES = 16
+
 # These are the bodies of QUIT.
 REPLACED = b"replaced"  # the worker of a process pool would have lived on
 USED_UP = b"used up"  # the worker has run max_tasks_per_child calls
 NO_SUCCESSOR = b"final"  # the executor has no more calls
 
 SEND_TOO = b"+"  # follows the number in a VERDICT if the program needs the result as well
-MIN_KEPT_BYTES = 256 << 10  # smaller results always go to the program
+NO_CHECKSUM = b"1"  # follows the number in a VERDICT if only one call takes the result
+MIN_KEPT_BYTES = 64 << 10  # smaller results always go to the program
 
 # Calls that take this many seconds are not worth sending ahead.
 LONG_CALL = 0.2
@@ -110,6 +120,7 @@ class Script(NamedTuple):
 class Setup(NamedTuple):
     path: list[str]
     directory: str
+    blob_directory: str  # for a local worker
     installed: tuple[str, ...]
     argv: list[str]
     script: Script

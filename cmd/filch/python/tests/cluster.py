@@ -80,6 +80,10 @@ class Cluster:
         self._nodes[name].kill()
         self._nodes.pop(name).wait()
 
+    def stop(self, name: str) -> None:
+        self._nodes[name].terminate()
+        self._nodes.pop(name).wait()
+
     def close(self) -> None:
         for node in self._nodes.values():
             node.terminate()

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
 import pathlib
+import pickle
 import sys
 import tempfile
 import unittest
+import weakref
 from unittest import mock
 
 from filch._state import _packing
+from filch._worker import _pickles
 
 
 class Blobs(unittest.TestCase):
@@ -43,6 +47,33 @@ class Blobs(unittest.TestCase):
         first = self.store.add(memoryview(self.data))
         os.truncate(first.path, 10)
         self.assertIsNot(self.store.add(memoryview(self.data)), first)
+
+
+class Results(unittest.TestCase):
+    """The memory of a result is copied unless nothing else can change it."""
+
+    def is_copied(self, holder: list[object]) -> bool:
+        parts = _pickles.pickle_result(holder)
+        self.assertEqual(repr(_pickles.load_result(parts)), repr(pickle.loads(b"".join(parts))))
+        return all(type(part) is bytes for part in parts)
+
+    def test_a_bytearray(self) -> None:
+        held = bytearray(1 << 17)
+        self.assertEqual([self.is_copied([bytearray(1 << 17)]), self.is_copied([[held]])], [False, True])
+
+    @unittest.skipUnless(importlib.util.find_spec("numpy"), "it needs NumPy")
+    def test_arrays(self) -> None:
+        numpy, size = importlib.import_module("numpy"), 1 << 15
+        held = numpy.ones(size)
+        self.assertFalse(self.is_copied([numpy.ones(size)]))
+        self.assertFalse(self.is_copied([{"view": numpy.ones(size).reshape(2, -1).T}]))
+        self.assertTrue(self.is_copied([held]))
+        self.assertTrue(self.is_copied([held.reshape(2, -1)]))
+        self.assertTrue(self.is_copied([numpy.frombuffer(memoryview(held))]))
+        self.assertTrue(self.is_copied([numpy.ones(2 * size)[:size]]))  # it would keep the other half alive
+        holder = [numpy.ones(size)]
+        reference = weakref.ref(holder[0])
+        self.assertTrue(self.is_copied(holder), reference)
 
 
 if __name__ == "__main__":

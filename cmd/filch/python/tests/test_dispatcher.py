@@ -26,7 +26,7 @@ class HeldResults(unittest.TestCase):
 
     def attempt(self, task: int, token: str, writes: bool) -> Link:
         link = Link(0)
-        frames = [(protocol.HELLO, pickle.dumps((task, token, 0))), (protocol.READY, b"")]
+        frames = [(protocol.HELLO, pickle.dumps((task, token, b""))), (protocol.READY, b"")]
         frames += [(protocol.WRITTEN, b"")] * writes
         for kind, body in [*frames, (protocol.RESULT, protocol.SECONDS.pack(1) + pickle.dumps(token))]:
             self.dispatcher.on_frame(link, kind, body, 0)
@@ -78,13 +78,13 @@ class Handovers(unittest.TestCase):
         self.first, self.second = Link(0), Link(0)
         function = Function(NOTHING, Version({}))
         self.dispatcher.queue.append(Call(function, NOTHING, Future()))
-        self.receive(self.first, protocol.HELLO, pickle.dumps((1, "first", 0)))
+        self.receive(self.first, protocol.HELLO, pickle.dumps((1, "first", b"")))
         self.receive(self.first, protocol.READY)
         self.receive(self.first, protocol.WRITTEN)
         self.receive(self.first, protocol.HANDOVER, b"early")
         self.receive(self.first, protocol.RESULT, protocol.SECONDS.pack(1) + pickle.dumps(None))
         self.dispatcher.queue.append(Call(function, NOTHING, Future()))
-        self.receive(self.second, protocol.HELLO, pickle.dumps((2, "second", 0)))
+        self.receive(self.second, protocol.HELLO, pickle.dumps((2, "second", b"")))
 
     def receive(self, link: Link, kind: bytes, body: bytes = b"") -> None:
         self.dispatcher.step(0, False)
@@ -110,7 +110,7 @@ class TimeSlices(unittest.TestCase):
         dispatcher.queue.extend(Call(function, NOTHING, Future()) for _ in range(2))
         dispatcher.step(0, False)
         for kind, body, now in [
-            (protocol.HELLO, pickle.dumps((1, "token", 0)), 0.0),
+            (protocol.HELLO, pickle.dumps((1, "token", b"")), 0.0),
             (protocol.READY, b"", 1.0),
             (protocol.RESULT, protocol.SECONDS.pack(seconds) + pickle.dumps(None), 1 + seconds),
         ]:
@@ -137,7 +137,7 @@ class CallsAhead(unittest.TestCase):
     def deal(self) -> list[int]:
         """Return the indices of the calls that the worker gets."""
         self.dispatcher.queue.extend(self.calls)
-        for kind, body in (protocol.HELLO, pickle.dumps((1, "token", 0))), (protocol.READY, b""):
+        for kind, body in (protocol.HELLO, pickle.dumps((1, "token", b""))), (protocol.READY, b""):
             self.dispatcher.step(0, False)
             self.dispatcher.on_frame(self.link, kind, body, 0)
         self.link.is_remote = True
@@ -171,7 +171,7 @@ class Rests(unittest.TestCase):
         self.dispatcher.queue.append(Call(self.function, NOTHING, Future()))
         self.dispatcher.step(0, False)
         answer = protocol.SECONDS.pack(0.001) + pickle.dumps(None)
-        hello = pickle.dumps((1, "token", 0))
+        hello = pickle.dumps((1, "token", b""))
         for kind, body in (protocol.HELLO, hello), (protocol.READY, b""), (protocol.RESULT, answer):
             self.dispatcher.on_frame(self.link, kind, body, 0)
             self.dispatcher.step(0, False)

@@ -13,6 +13,7 @@ import os
 import pathlib
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -51,6 +52,25 @@ def increment(data: bytearray) -> bytearray:
 
 def first_byte(data: bytes, *_: object) -> int:
     return data[0]
+
+
+def reuse_buffer(first: int, *_: object) -> object:
+    """Return memory that the next call overwrites."""
+    global kept_open
+    buffer: Any = kept_open if isinstance(kept_open, bytearray) else bytearray(LARGE)
+    buffer[0], kept_open = first, buffer
+    return buffer
+
+
+def task_and_process(_: object) -> tuple[str, int]:
+    return os.environ["FILCH_TASK_ID"], os.getpid()
+
+
+def make_together(name: str, port: int) -> bytearray:
+    """Return a large value once two such calls are running."""
+    with socket.create_connection(("127.0.0.1", port)) as barrier:
+        barrier.recv(1)
+    return bytearray(name.encode() * LARGE)
 
 
 def hang(_: object) -> None:
@@ -179,6 +199,14 @@ class Local(unittest.TestCase):
             until("the results are freed", lambda: not any(link.result_bytes for link in links))
         self.assertEqual(count_large(frames), 0)
 
+    def test_a_kept_result_does_not_change_with_the_memory_that_was_returned(self) -> None:
+        pool = self.executor()
+        first = pool.submit(reuse_buffer, self.gate)
+        end = pool.submit(first_byte, first, pool.submit(reuse_buffer, 2, first))
+        del first
+        self.gate.set_result(1)
+        self.assertEqual(end.result(), 1)
+
     def test_a_held_future_and_a_callback_get_their_values(self) -> None:
         pool, seen = self.executor(), []
         held = pool.submit(make, self.gate)
@@ -275,6 +303,44 @@ class Remote(Local):
                 until("the cores are free", lambda: all(node["free_cores"] for node in query("nodes")))
                 subprocess.run([PROGRAM, *command], check=True, capture_output=True)
                 until("the worker has exited", lambda: not pool._pool._dispatcher.tasks)
+
+    def test_a_new_large_argument_needs_no_new_worker(self) -> None:
+        pool, data = self.executor(), bytearray(20 << 20)
+        with mock.patch.multiple("filch._executor._dispatcher", TIME_SLICE=(3600, 0)):
+            worker = pool.submit(task_and_process, None).result()
+            for first in 1, 2:
+                data[0] = first
+                futures = [pool.submit(first_byte, pool.submit(increment, data)) for _ in range(2)]
+                data[0] = 0
+                self.assertEqual([future.result() for future in futures], [first + 1] * 2)
+            self.assertEqual(pool.submit(task_and_process, data).result(), worker)
+
+    def test_results_pass_between_nodes_and_to_a_successor_without_the_program(self) -> None:
+        self.cluster.start("n3", workers=2)
+        self.addCleanup(self.cluster.kill, "n3")
+        never_deserted = mock.patch("filch._executor._dispatcher.PARK_TIME", 3600)
+        with watched_frames() as frames, never_deserted, socket.create_server(("127.0.0.1", 0)) as barrier:
+            pool = self.executor(2, on=["n2", "n3"], cores=2, max_tasks_per_child=1)
+            halves = [pool.submit(make_together, name, self.gate) for name in "ab"]
+            joined = pool.submit(operator.add, *halves)
+            end = pool.submit(operator.getitem, joined, slice(LARGE - 1, LARGE + 1))
+            del halves, joined
+            self.gate.set_result(barrier.getsockname()[1])
+            for connection, _ in [barrier.accept(), barrier.accept()]:
+                connection.close()
+            self.assertEqual((end.result(), count_large(frames)), (b"ab", 0))
+
+    def test_a_node_that_shuts_down_hands_over_the_results_of_earlier_workers(self) -> None:
+        self.cluster.start("n4")
+        with mock.patch("filch._executor._dispatcher.PARK_TIME", 3600):
+            pool, later = self.executor(on="n4", max_tasks_per_child=1), concurrent.futures.Future[int]()
+            pool.submit(first_byte, pool.submit(make, self.gate), later)
+            with watched_frames() as frames:
+                self.gate.set_result("make")
+                until("the worker has exited", lambda: self.output.getvalue() and not pool._pool._dispatcher.tasks)
+                self.assertEqual(count_large(frames), 0)
+                self.cluster.stop("n4")
+                self.assertEqual(count_large(frames), 1)
 
     def test_a_busy_worker_serves_its_results_to_another(self) -> None:
         pool = self.executor(2)

@@ -4,6 +4,10 @@ Each worker has a backlog. A call goes to the front of the backlog of the worker
 results are used and freed soon. Calls that were submitted one after another tend to be combined later, so a worker that
 takes a call with consumers takes the following ones too. An idle worker steals from the back of the longest backlog:
 half of it if no inputs have to move, and otherwise a call that would wait longer than its inputs take to arrive.
+The depot of a node without a serving worker has a backlog too, which its next worker inherits.
+
+Once a remote worker has written a file, its results must go to the program. Calls of a kind that has written therefore
+wait at the back of the backlog, and run together when the worker has no other calls or is half full.
 """
 
 from __future__ import annotations
@@ -13,19 +17,42 @@ import heapq
 from typing import Callable
 
 from ._calls import Call, Result
-from ._link import Link
+from ._link import Link, State
 from ._maps import Queue
 
 ASSUMED_BYTES_PER_SECOND = 50e6  # until a result has been fetched
+MAX_KINDS = 1000  # further kinds of calls are not remembered
 
 
 class Backlogs:
-    def __init__(self, fetch: Callable[[Result], None]) -> None:
+    def __init__(self, bring: Callable[[Result, Link], None]) -> None:
         self.now = 0.0
-        self._fetch = fetch
+        self._bring = bring
         self._by_worker: dict[Link, collections.deque[Call]] = {}
         self._unplaced: list[tuple[int, int, Call]] = []  # a heap in the order of submission
         self._bytes_per_second = 0.0
+        self._writing_kinds: set[int] = set()
+        self._large_kinds: set[int] = set()  # these have returned large results
+
+    def note_write(self, call: Call) -> None:
+        if len(self._writing_kinds) < MAX_KINDS:
+            self._writing_kinds.add(call.kind())
+
+    def note_large_result(self, call: Call) -> None:
+        if len(self._large_kinds) < MAX_KINDS:
+            self._large_kinds.add(call.kind())
+
+    def _writes(self, call: Call) -> bool:
+        return bool(self._writing_kinds) and call.kind() in self._writing_kinds
+
+    def _puts_off(self, link: Link, call: Call) -> bool:
+        """Report whether a call is likely to write, and the worker should run others first."""
+        return self._writes(call) and link.wrote_at is None and link.is_remote and link.has_room_for(link.room // 2)
+
+    def needs_unwritten_worker(self, call: Call) -> bool:
+        """Report whether a call is likely to have a large result that could stay on its node."""
+        is_droppable = isinstance(call.future, Result) and call.future.is_dropped()
+        return is_droppable and call.kind() in self._large_kinds and not self._writes(call)
 
     def __len__(self) -> int:
         return len(self._unplaced) + sum(map(len, self._by_worker.values()))
@@ -37,7 +64,7 @@ class Backlogs:
         call.ready_at = self.now
         if link is None:
             heapq.heappush(self._unplaced, (call.number, id(call), call))
-        elif is_urgent:
+        elif is_urgent and not self._puts_off(link, call):
             self._backlog_of(link).appendleft(call)
         else:
             self._backlog_of(link).append(call)
@@ -61,7 +88,9 @@ class Backlogs:
     def next_for(self, link: Link, queue: Queue, first: Call | None) -> Call | None:
         """Return the call that a worker should run next, without taking it. first is the first call of the queue."""
         backlog = self._backlog_of(link)
-        if backlog and backlog[0].inputs:
+        if backlog and self._writes(backlog[-1]) and not self._puts_off(link, backlog[-1]):
+            backlog.rotate(0 if self._writes(backlog[0]) else 1)
+        if backlog and backlog[0].inputs and not self._puts_off(link, backlog[0]):
             return backlog[0]
         if self._unplaced and (backlog or first is None or self._unplaced[0][0] < first.number):
             return self._unplaced[0][2]
@@ -92,7 +121,7 @@ class Backlogs:
         for victim, backlog in sorted(self._by_worker.items(), key=lambda item: -len(item[1])):
             if loot or not backlog:
                 return
-            if not victim.calls and len(backlog) == 1:  # the victim is about to take it
+            if victim.state is not State.DEPOT and not victim.calls and len(backlog) == 1:  # it is about to take it
                 continue
             if not backlog[-1].inputs:
                 for _ in range(_count_to_steal(backlog)):
@@ -100,7 +129,7 @@ class Backlogs:
             elif self._is_worth_moving(backlog, thief):
                 lacking = [result for result in backlog[-1].inputs if not thief.can_reach(result)]
                 for result in lacking:
-                    self._fetch(result)  # the victim keeps the call meanwhile, and may get to it first
+                    self._bring(result, thief)  # the victim keeps the call meanwhile, and may get to it first
                 if lacking:
                     return
                 loot.append(backlog.pop())

@@ -73,6 +73,7 @@ class Call:
     ready_at = 0.0  # when it entered a backlog
     pinned_future: Future | None = None  # a future with a callback must live until it is done
     group: object = None  # identifies its batch
+    label = ""  # tells different kinds of calls of one function apart
     last_blind_task = 0  # remote workers up to this task may not see the files that it has written
 
     def __init__(
@@ -98,6 +99,10 @@ class Call:
         """Report whether the call is new, belongs to no batch, and has arguments that need nothing but their body."""
         _, blobs, storage, definitions = self.arguments
         return not (blobs or storage or definitions or self.losses or self.group is not None)
+
+    def kind(self) -> int:
+        """Return a number that calls share if they are likely to behave alike."""
+        return hash((self.function.packed.body, self.label))
 
     def start(self) -> bool:
         """Mark the call as running, and return False if it was cancelled."""
@@ -176,7 +181,7 @@ class Result:
 
     __slots__ = (
         "stage", "error", "data", "size", "checksum", "recipe", "number", "copies", "users", "waiters", "was_used",
-        "last_blind_task", "_changes", "_future", "__weakref__",
+        "has_one_user", "last_blind_task", "_changes", "_future", "__weakref__",
     )
 
     def __init__(
@@ -190,10 +195,11 @@ class Result:
         self.checksum: int | None = None  # of the value that a worker has kept
         self.recipe: Recipe | None = None  # set while the value exists only in a worker, or nowhere
         self.number = 0  # by which workers know the value
-        self.copies = 0  # how many workers have the value
+        self.copies = 0  # how many workers and depots have the value
         self.users = 0  # the unfinished calls that take it
         self.waiters: list[Call] = []  # the calls that wait for it to be computed or fetched
         self.was_used = False  # some call has received the value
+        self.has_one_user = False  # no two calls can see different values of it, so it needs no checksum
         self.last_blind_task = 0  # as in Call, but also for the files of its inputs
         self._changes = changes
         self._future: Callable[[], concurrent.futures.Future[Any] | Slot | None] = lambda: None
@@ -230,11 +236,11 @@ class Result:
         return self.stage is Stage.DONE and self.data is not None
 
     def transfer_bytes(self) -> int:
-        """Return how many bytes must cross the program's link for another worker to get the value."""
+        """Return how many bytes are moved for another worker to get the value, first from its holder and then on."""
         return self.size if self.data is not None else 2 * self.size
 
     def would_change(self, size: int, checksum: int) -> bool:
-        return self.was_used and (size, checksum) != (self.size, self.checksum)
+        return self.was_used and not self.has_one_user and (size, checksum) != (self.size, self.checksum)
 
     def stay_away(self, size: int, checksum: int, recipe: Recipe) -> None:
         self.size, self.checksum, self.recipe = size, checksum, recipe

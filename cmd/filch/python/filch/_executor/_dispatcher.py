@@ -45,7 +45,8 @@ TIME_SLICE = 10.0, 20  # a worker then gives its core back, so that other jobs g
 UNCONTESTED_SLICE = 10.0, 100  # the time slice while no other job is known to want a core
 HOLD_TIME = 3.0, 10  # a worker that has written a file then exits, so that its results can be released
 OUTCOME_DELAY = 2.0  # how long the outcome of a crashed worker may take, before the worker counts as lost
-DRAIN_TIME = 15.0  # how long the channel of a task that has ended may be silent
+DRAIN_TIME = 15.0  # how long the channel of a task that has ended may be silent, or that of a deserted depot
+PARK_TIME = 5.0  # how long results may stay on a node that has no worker
 
 WORK_AHEAD = 0.02  # short calls are sent ahead, up to this much work beyond the round trip
 MAX_CALLS_AHEAD = 512
@@ -127,6 +128,9 @@ class Dispatcher:
         for link in self._links(State.NEW, State.PREPARING, State.SERVING, State.RETIRING):
             if link.outcome is not None and now - link.active_at > DRAIN_TIME:
                 self._lose(link)
+        if self._max_result_bytes:
+            for depot in self._graph.depots:
+                self._watch_depot(depot, now)
         self._graph.step(now)
         is_stopping = is_stopping and self._graph.is_idle()
         self._first_call()  # no task must start for calls that go to the local dispatcher
@@ -144,10 +148,23 @@ class Dispatcher:
             if not link.calls:
                 self._deal_with_idleness(link, now, is_stopping)
         for link in self._links(State.RETIRING):
-            if link.farewell is not None and not link.fetches and link.accepted_offer is None:
+            if link.farewell is not None and not link.is_handing_out() and link.accepted_offer is None:
                 link.send(protocol.QUIT, link.farewell)
                 link.farewell = None
         return self._start_tasks(now)
+
+    def _watch_depot(self, depot: Link, now: float) -> None:
+        """Fetch the results from a node that no longer has workers, or give them up if the node is silent."""
+        if depot.is_dismissed and not depot.fetches:  # its node waits for this before it shuts down
+            self.on_close(depot, now)
+        elif self._graph.depots.workers_of(depot):
+            depot.used_at = depot.active_at = now
+        elif not depot.is_deserted and now - depot.used_at > PARK_TIME:
+            self._graph.desert(depot)
+        elif not depot.fetches:
+            depot.active_at = now
+        elif now - depot.active_at > DRAIN_TIME:
+            self.on_close(depot, now)
 
     def _ask_for_offers(self, links: list[Link]) -> None:
         for link in links:
@@ -163,7 +180,7 @@ class Dispatcher:
             self._retire(link, protocol.NO_SUCCESSOR if is_last else protocol.REPLACED)
         elif link.held or link.is_dismissed:
             self._retire(link)
-        elif self.queue or link.fetches:
+        elif self.queue or link.is_handing_out():
             return
         elif self.keeps_workers:
             # After a conflict, a task restarts at home, and must find a core there.
@@ -182,7 +199,9 @@ class Dispatcher:
     def on_signal(self, link: Link, kind: bytes, now: float) -> None:
         """Handle what a worker's node says about its rest."""
         if kind == protocol.DISMISSED:
-            link.is_dismissed = not self.keeps_workers
+            link.is_dismissed = not self.keeps_workers or link.state is State.DEPOT
+            if link.is_dismissed and link.depot is not None:  # its node may be about to leave
+                self._graph.desert(link.depot)
         elif kind == protocol.WAKE:
             link.slice_began = now
             if link.rest is Rest.WAKING:
@@ -239,9 +258,11 @@ class Dispatcher:
         # Its node would restart a worker in the middle of a call that reads a file which is younger than the worker.
         if call.inputs and link.is_remote and any(result.last_blind_task >= link.task for result in call.inputs):
             return False
+        if link.held and self._graph.backlogs.needs_unwritten_worker(call):
+            return False
         if call.losses > 1 and link.is_remote and link.connected_at < call.lost_at:  # it is probably outdated too
             return False
-        return link.version is call.function.version and (self.keeps_workers or not link.is_too_old_for(call))
+        return link.version is call.function.version
 
     def _prepare(self, link: Link) -> None:
         """Let a worker load the next function without taking its call, which a faster worker may run meanwhile."""
@@ -336,6 +357,8 @@ class Dispatcher:
 
     def _send_call_of_graph(self, link: Link, call: Call, kind: bytes) -> None:
         start, was_awake = len(link.outbox), link.rest is Rest.AWAKE
+        if link.depot is not None:
+            link.depot.is_deserted = False
         link.send_function(call.function)
         if self._uses_backlogs():
             self._ask_for_offers([link])
@@ -375,6 +398,14 @@ class Dispatcher:
             self._graph.on_offer(link, protocol.NUMBER.unpack(body)[0], now)
         elif kind == protocol.VALUE:
             self._graph.on_value(link, body, now)
+        elif kind == protocol.STORED:
+            self._graph.on_stored(link, protocol.NUMBER.unpack_from(body)[0], body[protocol.NUMBER.size:], now)
+        elif kind == protocol.REFUSED:
+            self._graph.on_refused(link, protocol.NUMBER.unpack_from(body)[0], len(body) > protocol.NUMBER.size)
+        elif kind == protocol.DEPOT:
+            link.depot_id, link.node = body[:protocol.DEPOT_ID_BYTES], body[protocol.DEPOT_ID_BYTES:]
+            link.state, link.is_remote = State.DEPOT, True
+            self._graph.depots.add(link)
         elif kind in (protocol.REST, protocol.RESTING, protocol.WAKE, protocol.DISMISSED):
             self.on_signal(link, kind, now)
         elif kind == protocol.SKIPPED:
@@ -400,12 +431,15 @@ class Dispatcher:
             link.is_remote = True
         elif kind == protocol.WRITTEN:
             link.wrote_at = now
+            if link.calls:
+                self._graph.backlogs.note_write(link.calls[0])
         elif kind == protocol.HELLO:
             self._on_hello(link, body, now)
         elif kind == protocol.READY:
             link.state, link.ready_at, self._failed_starts = State.SERVING, now, 0
             link.slice_began = link.used_at = now
             link.room = min(int.from_bytes(body, "little"), self._max_result_bytes)
+            self._graph.on_ready(link)
         elif kind == protocol.WANT_SOURCE and link.version is not None:
             link.send(protocol.REPLY, link.version.agree_on(*pickle.loads(body)))
         elif kind == protocol.BAD_INITIALIZER:
@@ -414,12 +448,14 @@ class Dispatcher:
         link.active_at = now
 
     def _on_hello(self, link: Link, body: bytes, now: float) -> None:
-        link.task, link.token, link.newest_visible_blob = pickle.loads(body)
+        link.task, link.token, link.depot_id = pickle.loads(body)
         earlier = self.tasks.get(link.task)
         if earlier is not None and earlier.outcome is None:  # filch has restarted the task, and discarded its files
             self._lose(earlier)
         if self.tasks.get(link.task, link) is None:
             link.state, link.used_at, self.tasks[link.task] = State.NEW, now, link
+            if link.depot_id:
+                self._graph.depots.add(link)
         else:
             link.state = State.GONE
 
@@ -450,7 +486,10 @@ class Dispatcher:
             link.held.append((call, kind, body))
 
     def on_close(self, link: Link, now: float) -> None:
-        if link.state not in (State.CONNECTED, State.GONE):
+        if link.state is State.DEPOT:
+            link.state = State.GONE
+            self._graph.forget(link)
+        elif link.state not in (State.CONNECTED, State.GONE):
             link.state, link.active_at = State.CLOSED, now
             self._graph.forget(link)
             self._conclude(link)

@@ -111,7 +111,7 @@ class Driver:
         selector.register(run.notices, selectors.EVENT_READ, self._read_notices)
 
     def has_timers(self) -> bool:
-        return bool(self._dispatcher.tasks or self._notices)
+        return bool(self._dispatcher.tasks or self._connections or self._notices)
 
     def step(self, now: float, is_stopping: bool) -> None:
         if new_tasks := self._dispatcher.step(now, is_stopping):
@@ -169,7 +169,8 @@ class Driver:
             self._close(connection)
             self._dispatcher.on_close(connection.link, now)
             return
-        if connection.link.outcome is not None:  # on a slow link, a large answer may arrive long after the outcome
+        if connection.link.outcome is not None or connection.link.state is State.DEPOT:
+            # On a slow link, a large frame may take longer than the dispatcher tolerates silence.
             connection.link.active_at = now
         for kind, body in frames:
             if kind in connection.decoders:
@@ -202,7 +203,7 @@ class Driver:
         except Exception as error:
             link.send(protocol.REPLY, pickle.dumps(([], f"a worker cannot get the class of an input: {error!r}")))
         else:
-            link.send_parts(packed)
+            link.send_definitions(packed)
             link.send(protocol.REPLY, pickle.dumps((packed.bindings(), packed.body)))
 
     def _send_global(self, link: Link, name: str) -> None:
@@ -213,7 +214,7 @@ class Driver:
         except pickle.PicklingError as error:
             link.send(protocol.REPLY, pickle.dumps(([], str(error))))
         else:
-            link.send_parts(packed)
+            link.send_definitions(packed)
             link.send(protocol.REPLY, pickle.dumps((packed.bindings(), "")))
 
     def _close(self, connection: Connection) -> None:

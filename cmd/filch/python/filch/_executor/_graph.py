@@ -1,7 +1,9 @@
 """The calls that take futures as arguments: when each is ready, and where the values of its inputs are.
 
 A worker offers each large result before it sends it. If the program can no longer ask for the result, the worker keeps
-it, and the calls that take it prefer that worker (_backlogs.py). A result travels between workers through the program.
+it, and the calls that take it prefer that worker (_backlogs.py). A result travels between workers through their nodes
+(_depots.py) if that is possible, and otherwise through the program.
+
 A kept result that is lost is computed again when a call needs it, so its record holds the call and the inputs of it.
 
 Like the dispatcher, a Graph uses no socket or clock, and only the pool's thread calls its methods. A chain of calls may
@@ -20,6 +22,7 @@ from .. import _protocol as protocol
 from .._errors import WorkerDied, warn
 from ._backlogs import Backlogs
 from ._calls import Call, Recipe, Result, Stage
+from ._depots import Depots
 from ._link import Link, State
 from ._maps import Queue
 
@@ -41,12 +44,13 @@ class Graph:
         self.arrivals: collections.deque[Call] = collections.deque()  # new calls with inputs
         self.changes: collections.deque[Result] = collections.deque()  # results that have an outcome, or have moved
         self.cancelled_groups: collections.deque[object] = collections.deque()
-        self.backlogs = Backlogs(self._fetch)
+        self.backlogs = Backlogs(self._bring)
+        self.depots = Depots()
         self.is_used = False  # some call has had an input
         self.local_answers = 0  # nothing tells whether the calls of local workers have written files
         self.queue_for: Callable[[Call], Queue | None] = lambda call: None  # for a call that only some workers can run
         self._unfinished: dict[Result, Call] = {}  # the calls that have inputs, or are inputs
-        self._holders: dict[Result, list[Link]] = {}  # the workers that keep each result
+        self._holders: dict[Result, list[Link]] = {}  # the workers and depots that keep each result
         self._waiting: dict[Call, int] = {}  # how many inputs each call waits for
         self._detours: dict[Call, Queue] = {}  # where a call goes when all its inputs are in the program
         self._last_number = 0
@@ -60,7 +64,7 @@ class Graph:
 
     def step(self, now: float) -> None:
         """Take in the new calls, and pass on what has happened to the results."""
-        self.backlogs.now = now
+        self.backlogs.now = self.depots.now = now
         while self.arrivals or self.changes:
             if self.arrivals:
                 self._admit(self.arrivals[0])
@@ -101,14 +105,14 @@ class Graph:
         lacking = [result for result in call.inputs if not result.exists()]
         holder = None
         if not lacking:
-            holder = _best_holder(call, self._holders) if queue is None else None
+            holder = self._best_holder(call) if queue is None else None
             is_within_reach = Result.is_in_program if holder is None else holder.can_reach
             lacking = [result for result in call.inputs if not is_within_reach(result)]
         if lacking:
             self._waiting[call] = len(lacking)
             for result in lacking:
                 result.waiters.append(call)
-                self._obtain(result)
+                self._obtain(result, holder)
         elif queue is not None:
             self._detours.pop(call, None)
             queue.appendleft(call)
@@ -120,11 +124,11 @@ class Graph:
         self._detours[call] = queue
         self.route(call)
 
-    def _obtain(self, result: Result) -> None:
+    def _obtain(self, result: Result, link: Link | None) -> None:
         if result.stage is Stage.PENDING:
             return
         if result.copies > 0:
-            self._fetch(result)
+            self._bring(result, link)
             return
         assert result.recipe is not None
         if not self._has_warned:
@@ -134,9 +138,20 @@ class Graph:
         result.stage, result.recipe, self._unfinished[result] = Stage.PENDING, None, call
         self.arrivals.append(call)
 
+    def _bring(self, result: Result, link: Link | None) -> None:
+        """Move a result one step towards a worker or depot, or with None, to the program."""
+        if self._is_fetched(result):
+            return
+        if not self.depots.send(result, self._holders.get(result, ()), link.depot if link else None):
+            self._fetch(result)
+
+    def _is_fetched(self, result: Result) -> bool:
+        """Report whether a value is in the program, or on its way there."""
+        return result.data is not None or any(result.number in link.fetches for link in self._holders.get(result, ()))
+
     def _fetch(self, result: Result) -> None:
         holders = self._holders.get(result)
-        if result.data is None and holders and result.number not in holders[0].fetches:
+        if holders and not self._is_fetched(result):
             holders[0].fetches[result.number] = result, self.backlogs.now
             holders[0].send(protocol.FETCH, protocol.NUMBER.pack(result.number))
 
@@ -166,11 +181,16 @@ class Graph:
         if result.users > 0:
             return
         for link in self._holders.pop(result, ()):
-            del link.results[result.number]
-            link.result_bytes -= result.size
-            if link.farewell is not None or link.state is State.SERVING:
-                link.send(protocol.FREE, protocol.NUMBER.pack(result.number))
-        result.copies = 0
+            self._free(result, link)
+
+    def _free(self, result: Result, link: Link) -> None:
+        """Drop one copy of a result. The caller removes the link from the holders."""
+        del link.results[result.number]
+        link.keys.pop(result.number, None)
+        link.result_bytes -= result.size
+        result.copies -= 1
+        if link.farewell is not None or link.state in (State.SERVING, State.DEPOT):
+            link.send(protocol.FREE, protocol.NUMBER.pack(result.number))
 
     def _place(self, result: Result, link: Link) -> None:
         if result.number == 0:
@@ -199,19 +219,23 @@ class Graph:
     def on_offer(self, link: Link, size: int, now: float) -> None:
         """Tell a worker whether to keep the large result of its running call."""
         call = link.calls[0]
+        self.backlogs.note_large_result(call)
         self.step(now)
         result = call.future
         may_stay = isinstance(result, Result) and result.is_dropped()
         self.step(now)  # the program may have submitted another consumer just before it dropped the future
         verdict = b""
-        if isinstance(result, Result) and link.state is State.SERVING and link.wrote_at is None:
+        if isinstance(result, Result) and (link.state is State.SERVING or link.can_park()) and link.wrote_at is None:
             recipe = Recipe.of(call)
             is_cheap = recipe.depth <= MAX_RECIPE_DEPTH and recipe.size <= max(MAX_RECIPE_BYTES, size)
             may_stay = may_stay and (is_cheap or result.users == 0)
-            has_use = result.users > 0 and link.has_room_for(size)
+            has_use = result.users > 0 and link.has_room_for(size) and (may_stay or link.state is State.SERVING)
             if has_use or (may_stay and result.users == 0):
                 self._last_number += 1
-                verdict = protocol.NUMBER.pack(self._last_number) + (b"" if may_stay else protocol.SEND_TOO)
+                if result.checksum is None:
+                    result.has_one_user = may_stay and result.users <= 1
+                mode = protocol.NO_CHECKSUM if result.has_one_user else b""
+                verdict = protocol.NUMBER.pack(self._last_number) + (mode if may_stay else protocol.SEND_TOO)
                 link.accepted_offer = self._last_number, size, recipe
         link.send(protocol.VERDICT, verdict)
 
@@ -236,7 +260,7 @@ class Graph:
         result.stay_away(size, checksum, recipe)
         self._place(result, link)
         if link.state is State.RETIRING and result.users > 0:
-            self._fetch(result)
+            self._rescue(result, link)
 
     def skips_loading(self, call: Call, data: memoryview) -> bool:
         """Settle a call whose result only other calls want, and report whether it is such a call."""
@@ -253,21 +277,68 @@ class Graph:
         return True
 
     def on_value(self, link: Link, body: bytes, now: float) -> None:
-        result, requested_at = link.fetches.pop(protocol.NUMBER.unpack_from(body)[0])
+        (number,) = protocol.NUMBER.unpack_from(body)
+        result, requested_at = link.fetches.pop(number)
         self.backlogs.note_transfer(len(body), now - requested_at)
-        if link.holds(result):  # otherwise it has been freed meanwhile
+        if result.number == number and result.copies > 0:  # otherwise it has been freed meanwhile
             result.data, result.recipe = memoryview(body)[protocol.NUMBER.size:], None
             self.changes.append(result)
 
+    def on_stored(self, depot: Link, number: int, key: bytes, now: float) -> None:
+        """Note that a result has arrived in a depot. The worker that has deposited it no longer needs its own copy."""
+        transfer = depot.incoming.pop(number, None)
+        if transfer is None or not _is_wanted(transfer.result, number):
+            depot.send(protocol.FREE, protocol.NUMBER.pack(number))
+            return
+        result, source, began = transfer
+        depot.keys[number] = key
+        self._place(result, depot)
+        if source.depot is not depot:
+            self.backlogs.note_transfer(result.size, now - began)
+        elif number in source.results and number not in source.fetches:
+            self._holders[result].remove(source)
+            self._free(result, source)
+        if depot.is_deserted:
+            self._fetch(result)
+        self.changes.append(result)
+
+    def on_refused(self, depot: Link, number: int, blames_source: bool) -> None:
+        """Let a result that has not arrived in a depot pass through the program."""
+        if (transfer := depot.incoming.pop(number, None)) is None:
+            return
+        if blames_source and transfer.source.depot_id != depot.depot_id:
+            self.depots.note_unreachable(depot, transfer.source)
+        if _is_wanted(transfer.result, number):
+            self._fetch(transfer.result)
+        self.changes.append(transfer.result)
+
+    def on_ready(self, worker: Link) -> None:
+        """Give a new worker the calls that have waited for one on its node."""
+        if worker.depot is not None:
+            worker.depot.is_deserted = False
+            self._reroute(self.backlogs.remove(worker.depot))
+
+    def desert(self, depot: Link) -> None:
+        """Stop relying on a depot, because its node may get no further worker."""
+        depot.is_deserted = True
+        self.changes.extend(transfer.result for transfer in depot.incoming.values())
+        self.evacuate(depot)
+
     def evacuate(self, link: Link) -> None:
-        """Fetch the results that only a retiring worker has, and find other workers for its backlog."""
+        """Save the results of a retiring worker or a deserted depot, and find other workers for its backlog."""
         for result in link.results.values():
             if result.stage is Stage.DONE:
-                self._fetch(result)
+                self._rescue(result, link)
         self._reroute(self.backlogs.remove(link))
 
+    def _rescue(self, result: Result, link: Link) -> None:
+        if link.can_park():
+            self._bring(result, link)
+        elif not any(_is_staying(holder) for holder in self._holders[result]):
+            self._fetch(result)
+
     def forget(self, link: Link) -> None:
-        """Note that a worker has ended."""
+        """Note that a worker or a depot has ended."""
         for result in link.results.values():
             self._holders[result].remove(link)
             result.copies -= 1
@@ -277,6 +348,7 @@ class Graph:
                 self._has_warned = False
                 self.changes.append(result)
         link.results.clear()
+        self.changes.extend(self.depots.remove(link))
         link.fetches.clear()
         self._reroute(self.backlogs.remove(link))
 
@@ -301,12 +373,33 @@ class Graph:
         self.backlogs.clear()
         return calls
 
+    def _best_holder(self, call: Call) -> Link | None:
+        """Return the worker at which a call would save the most transfers, or None if no worker has any of its inputs.
 
-def _best_holder(call: Call, holders: dict[Result, list[Link]]) -> Link | None:
-    """Return the worker at which a call would save the most transfers, or None if no worker has any of its inputs."""
-    savings: dict[Link, int] = {}
-    for result in call.inputs:
-        for link in holders.get(result, ()):
-            if link.state is State.SERVING:
+        A depot stands in for the next worker of its node.
+        """
+        savings: dict[Link, int] = {}
+        for result in call.inputs:
+            if result.copies == 0:
+                continue
+            places = [*self._holders[result], *self.depots.awaiting(result)]
+            for link in dict.fromkeys(link for place in places for link in self._runners_at(place)):
                 savings[link] = savings.get(link, 0) + result.transfer_bytes()
-    return max(savings, key=lambda link: (savings[link], -len(link.calls))) if savings else None
+        return max(savings, key=lambda link: (savings[link], -len(link.calls))) if savings else None
+
+    def _runners_at(self, place: Link) -> list[Link]:
+        """Return the links in whose backlogs a call can use the results of a worker or depot."""
+        if not _is_staying(place):
+            return []
+        if place.state is State.SERVING:
+            return [place]
+        return [worker for worker in self.depots.workers_of(place) if worker.state is State.SERVING] or [place]
+
+
+def _is_staying(link: Link) -> bool:
+    return link.state is State.SERVING or (link.state is State.DEPOT and not link.is_deserted)
+
+
+def _is_wanted(result: Result, number: int) -> bool:
+    """Report whether calls still need a result, and it has not been computed again since it had this number."""
+    return result.number == number and result.stage is Stage.DONE and result.users > 0

@@ -1,4 +1,4 @@
-"""The executor's record of one worker."""
+"""The executor's record of one worker, or of the depot of a node."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from .._state._packing import NOTHING, Blob, Definition, Packed
 from .._state._program import Version
 from ._calls import Call, Function, Recipe, Result, Stage
 
-# A blob that a worker cannot see goes through its channel if it is used once and is smaller than this. Otherwise a new
-# worker is cheaper, because its node then caches the blob for all workers.
-MAX_INLINE_BYTES = 16 << 20
+# An argument up to this size accompanies its call if no other call has taken it, which saves two round trips. A remote
+# worker gets all other blobs from its node, which fetches each of them once.
+MAX_INLINE_BYTES = 4 << 20
 
 CLEAN_EXIT = "exited with code 0"  # the Outcome.problem of a worker that had none
 
@@ -28,6 +28,7 @@ class State(enum.Enum):
     RETIRING = enum.auto()  # it finishes its calls and exits
     CLOSED = enum.auto()  # its channel has ended
     GONE = enum.auto()  # all its calls have been dealt with
+    DEPOT = enum.auto()  # it is no worker, but holds results for the workers of its node
 
 
 class Rest(enum.Enum):
@@ -45,6 +46,14 @@ class Outcome(NamedTuple):
     task: int
     token: str  # the token of the attempt that has counted; empty if filch has stopped it
     problem: str  # how the worker has ended, as a clause
+
+
+class Transfer(NamedTuple):
+    """A result on its way to a depot."""
+
+    result: Result
+    source: Link  # a worker of that depot, or another depot
+    began: float
 
 
 class Link:
@@ -72,6 +81,14 @@ class Link:
         self.accepted_offer: tuple[int, int, Recipe] | None = None  # the number and size of a result without a receipt
         self.fetches: dict[int, tuple[Result, float]] = {}  # what it has yet to send, and when that was requested
 
+        self.depot_id = b""  # empty for a local worker
+        self.depot: Link | None = None  # its node's depot while both are connected; a depot has itself
+        # These four are only for a depot.
+        self.node = b""
+        self.keys: dict[int, bytes] = {}  # with which other depots can import its results
+        self.incoming: dict[int, Transfer] = {}
+        self.is_deserted = False  # no worker is expected on its node, so the program fetches its results
+
         self.rest = Rest.AWAKE
         self.has_rested = False  # since its last answer
         self.may_rest = True  # its node has not declined
@@ -86,7 +103,6 @@ class Link:
         self.wrote_at: float | None = None
         self.latency = 0.0  # the time of a call beyond its run time
 
-        self.newest_visible_blob = 0  # a worker on another node cannot see files that are younger than itself
         self._sent_blobs: dict[int, weakref.ref[Blob]] = {}
         self._sent_definitions: dict[int, weakref.ref[Definition]] = {}
         self._sent_states = 0
@@ -126,11 +142,21 @@ class Link:
             self.signals.append(kind)
 
     def holds(self, result: Result) -> bool:
-        return result.number in self.results
+        """Report whether the worker or its depot has a value."""
+        return result.number in self.results or (self.depot is not None and result.number in self.depot.results)
+
+    def can_park(self) -> bool:
+        """Report whether this is a retiring worker that can leave its results on its node, for a successor."""
+        return self.state is State.RETIRING and self.depot is not None and not self.depot.is_deserted
+
+    def is_handing_out(self) -> bool:
+        """Report whether the worker has yet to send or to deposit some of its results."""
+        incoming = self.depot.incoming.values() if self.depot is not None else ()
+        return bool(self.fetches) or any(transfer.source is self for transfer in incoming)
 
     def can_reach(self, result: Result) -> bool:
         """Report whether the worker has a value, or can be sent it at once."""
-        return result.stage is Stage.DONE and (result.data is not None or result.number in self.results)
+        return result.stage is Stage.DONE and (result.data is not None or self.holds(result))
 
     def has_room_for(self, size: int) -> bool:
         return self.result_bytes + size <= self.room
@@ -153,17 +179,15 @@ class Link:
             self.send_packed(protocol.FUNCTION, function.packed)
 
     def send_packed(self, kind: bytes, packed: Packed) -> None:
-        if packed.blobs or packed.definitions:
-            self.send_parts(packed)
+        if packed.blobs and self.is_remote and kind in (protocol.CALL, protocol.CALL_AHEAD):
+            self._send_small_blobs(packed)
         if packed.definitions:
+            self.send_definitions(packed)
             self.send(protocol.BIND, pickle.dumps(packed.bindings()))
         self.send(kind, packed.body)
 
-    def send_parts(self, packed: Packed) -> None:
-        """Send the blobs and definitions of a value that the worker does not have."""
-        for blob in packed.blobs:
-            if self._lacks(blob):
-                self._send_blob(blob)
+    def send_definitions(self, packed: Packed) -> None:
+        """Send the definitions of a value that the worker does not have."""
         for definition, _ in packed.definitions:
             self._send_definition(definition)
 
@@ -174,7 +198,7 @@ class Link:
         self._sent_definitions[definition.number] = weakref.ref(definition)
         for owner in definition.owners:
             self._send_definition(owner)
-        self.send_parts(definition.packed)
+        self.send_definitions(definition.packed)
         self.send(protocol.DEFINITION, protocol.NUMBER.pack(definition.number) + definition.packed.body)
 
     def _forget_unused(self, sent: dict[int, weakref.ref[Any]], kind: bytes) -> None:
@@ -182,15 +206,10 @@ class Link:
             del sent[number]
             self.send(kind, protocol.NUMBER.pack(number))
 
-    def is_too_old_for(self, call: Call) -> bool:
-        """Report whether a call has a blob that is better read from its file by a new worker."""
-        for blob in call.function.packed.blobs + call.arguments.blobs:
-            if self._lacks(blob) and (blob.uses > 1 or blob.size > MAX_INLINE_BYTES):
-                return True
-        return False
-
-    def _lacks(self, blob: Blob) -> bool:
-        return self.is_remote and blob.number > self.newest_visible_blob and blob.number not in self._sent_blobs
+    def _send_small_blobs(self, arguments: Packed) -> None:
+        for blob in arguments.blobs:
+            if blob.uses == 1 and blob.size <= MAX_INLINE_BYTES and blob.number not in self._sent_blobs:
+                self._send_blob(blob)
 
     def _send_blob(self, blob: Blob) -> None:
         self._forget_unused(self._sent_blobs, protocol.FORGET)

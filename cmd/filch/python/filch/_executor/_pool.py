@@ -200,6 +200,7 @@ class Pool:
         setup = protocol.Setup(
             path=without_library(version.path),
             directory=version.directory,
+            blob_directory=self._run.blob_directory,
             installed=installed_directories(),
             argv=sys.argv,
             script=self._script,

@@ -102,12 +102,13 @@ class Run:
         shared = os.path.join((first or self).directory, "shared")
         self.working_directory: str = first.working_directory if first else os.getcwd()
         self.advisor = Advisor(flags)
-        self.blob_directory = os.path.join(shared, "blobs")
+        self.blob_directory: str = os.path.join((first or self).directory, "blobs")  # the run serves these files
         self.listener = socket.socket(socket.AF_UNIX)
         try:
             worker = os.path.join(shared, "filch_worker.py")
             if first is None:
-                os.makedirs(self.blob_directory)
+                os.mkdir(self.blob_directory)
+                os.mkdir(shared)
                 _copy_library(shared)
             self.listener.bind(os.path.join(self.directory, "channel"))
             self.listener.listen(socket.SOMAXCONN)

@@ -109,6 +109,15 @@ def dumps(value: object) -> bytes:
     return stream.getvalue()
 
 
+def dump_parts(value: object) -> list[Any]:
+    """Pickle a value as dumps does, but return each large string or buffer in it as a part of its own, uncopied."""
+    if type(value) in SCALARS:
+        return [pickle.dumps(value, PROTOCOL)]
+    parts: list[Any] = []
+    _ResultPickler(types.SimpleNamespace(write=parts.append)).dump(value)
+    return parts
+
+
 class ScriptMode(enum.Enum):
     """How workers get the functions, classes and globals of the caller's script."""
 

@@ -23,10 +23,11 @@ from .. import _protocol as protocol
 from .._state import _rebuild
 from .._state._imports import imports
 from .._state._pickler import dumps
-from ._channel import BLOB_DIRECTORY, LIBRARY_ARCHIVE, Channel, ForwardedOutput
+from ._channel import LIBRARY_ARCHIVE, Channel, ForwardedOutput
 from ._exit import ExitGuard
 from ._kept import KeptResults, room_for_results
 from ._mirror import Mirror
+from ._pickles import pickle_result
 from ._processes import NeedsCallersMachine, SharedMemoryWatch, join_caller, pose_as_child, prepare_children
 
 ECHOED_KINDS = frozenset({protocol.REST, protocol.RESTING, protocol.WAKE, protocol.DISMISSED})
@@ -97,7 +98,7 @@ class Worker:
             self._channel.send(protocol.HANDOVER, report)
 
     def _set_up(self, setup: protocol.Setup) -> None:
-        self._setup = setup
+        self._setup, self._channel.blob_directory = setup, setup.blob_directory
         # The children of a call must find this copy of the library, and not the loader that pip has installed.
         sys.path[:], sys.argv[:] = [*setup.path[:1], LIBRARY_ARCHIVE, *setup.path[1:]], setup.argv
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [LIBRARY_ARCHIVE, os.environ.get("PYTHONPATH")]))
@@ -172,11 +173,11 @@ class Worker:
             self._mirror.watch_generators()
             count = len(values) - len(names)
             keywords = dict(zip(names, values[count:])) if names else {}
-            kind, answer = protocol.RESULT, dumps(function(*values[:count], **keywords))
+            kind, answer = protocol.RESULT, pickle_result([function(*values[:count], **keywords)])
         except BaseException as error:
             if not self._channel.is_usable():
                 raise
-            kind, answer = protocol.EXCEPTION, describe(error)
+            kind, answer = protocol.EXCEPTION, [describe(error)]
         if not self._channel.is_usable():  # the answer of a forked child would be taken for that of the next call
             sys.exit()
         streams: list[Any] = [sys.stdout, sys.stderr]
@@ -194,10 +195,10 @@ class Worker:
         self._hand_over(is_last=False)
         self._mirror.libraries.report_lost_settings()
         if self._shared_memory.take_verdict():
-            kind, answer = protocol.NEEDS_HOME, b""
-        if len(answer) >= protocol.MIN_KEPT_BYTES and kind == protocol.RESULT:
+            kind, answer = protocol.NEEDS_HOME, []
+        if sum(map(len, answer)) >= protocol.MIN_KEPT_BYTES and kind == protocol.RESULT:
             kind, answer = self._kept.offer(answer)
-        self._channel.send(kind, answer, protocol.SECONDS.pack(took))
+        self._channel.send(kind, protocol.SECONDS.pack(took), *answer)
 
     def _load_arguments(
         self, payloads: list[protocol.Payload], bindings: list[protocol.Binding], inputs: bytes
@@ -240,8 +241,8 @@ def work(token: str) -> None:
     # Once a frame has arrived, filch restarts a worker that lists a directory in which another call has created a file.
     # Python caches the listings for imports, so they are made now.
     importlib.machinery.PathFinder.find_spec("filch_lists_this_directory", [os.environ[protocol.WORKER_VARIABLE]])
-    newest_blob = max(map(int, os.listdir(BLOB_DIRECTORY)), default=0)
-    channel.send(protocol.HELLO, pickle.dumps((int(os.environ["FILCH_TASK_ID"]), token, newest_blob)))
+    depot = channel.node.depot if channel.node else b""
+    channel.send(protocol.HELLO, pickle.dumps((int(os.environ["FILCH_TASK_ID"]), token, depot)))
     try:
         Worker(channel).serve()
     except Exception:

@@ -8,14 +8,14 @@ import io
 import mmap
 import os
 import weakref
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Iterator, cast
 
 from .. import _protocol as protocol
+from ._node import OPEN_ARGUMENT, Node
 
 LIBRARY_ARCHIVE = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
-BLOB_DIRECTORY = os.path.join(os.path.dirname(LIBRARY_ARCHIVE), "blobs")
 
-MAX_MAPPED_BLOBS = 64  # each mapping keeps a file descriptor open, so further blobs are read
+MAX_MAPPED_BLOBS = 64  # each mapping keeps a file descriptor open, so further blobs are copied
 
 _STORED_KINDS = frozenset({protocol.BLOB, protocol.FORGET, protocol.DEFINITION, protocol.FORGET_DEFINITION})
 
@@ -26,6 +26,8 @@ class Channel:
     def __init__(self) -> None:
         descriptor = self.descriptor = os.dup(0)
         os.set_blocking(descriptor, True)
+        self.node = Node.of(descriptor)  # None for a local worker
+        self.blob_directory = ""
         with open(os.devnull, "rb") as nothing:
             os.dup2(nothing.fileno(), 0)
         self._reader = open(descriptor, "rb", 1 << 16, closefd=False)
@@ -45,10 +47,10 @@ class Channel:
         """Report whether this process is the worker, and not a child that a call has forked."""
         return os.getpid() == self._owner
 
-    def send(self, kind: bytes, body: bytes | memoryview = b"", prefix: bytes = b"") -> None:
+    def send(self, kind: bytes, *parts: bytes | memoryview) -> None:
         with self.write_lock:
             # With a single call, no signal handler can run between the header and the body.
-            self._writer.writelines((protocol.HEADER.pack(kind, len(prefix) + len(body)) + prefix, body))
+            self._writer.writelines((protocol.HEADER.pack(kind, sum(map(len, parts))), *parts))
             self._writer.flush()
 
     def receive(self) -> tuple[bytes, bytes]:
@@ -82,7 +84,7 @@ class Channel:
         poller.register(self._reader, select.POLLIN)
         return bool(self._postponed or poller.poll(0))
 
-    def answer_fetches_with(self, answer: Callable[[bytes], None]) -> None:
+    def answer_fetches_with(self, answer: Callable[[bytes, bytes], None]) -> None:
         """Read frames in a thread until QUIT arrives, so that other workers need not wait for this one's call."""
         if self._prefetched is not None:
             return
@@ -95,8 +97,8 @@ class Channel:
             try:
                 while kind != protocol.QUIT:
                     kind, body = self._read_from_socket()
-                    if kind == protocol.FETCH:
-                        answer(body)
+                    if kind in (protocol.FETCH, protocol.DEPOSIT):
+                        answer(kind, body)
                     else:
                         frames.put((kind, body))
                     del body
@@ -108,17 +110,32 @@ class Channel:
     def open_payload(self, payload: protocol.Payload) -> tuple[bytes, Iterator[Any]]:
         """Return a pickle and its buffers."""
         parts, buffers = payload
-        data = b"".join(self._copy_of(part) if isinstance(part, int) else part for part in parts)
-        return data, map(self._copy_of, buffers)
+        numbers = [*(part for part in parts if isinstance(part, int)), *buffers]
+        if not numbers:
+            return b"".join(cast("list[bytes]", parts)), iter(())
+        copies = self._copies_of(numbers)
+        return b"".join([next(copies) if isinstance(part, int) else part for part in parts]), copies
 
-    def _copy_of(self, blob: int) -> Any:
-        """Return a private, writable copy of a blob, so that a call's changes do not reach the next call."""
-        if blob in self._blobs:
-            return bytearray(self._blobs[blob])
-        with open(os.path.join(BLOB_DIRECTORY, str(blob)), "rb") as file:
-            if len(self._mappings) >= MAX_MAPPED_BLOBS:
-                return bytearray(file.read())
-            mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+    def _copies_of(self, blobs: list[int]) -> Iterator[Any]:
+        """Yield a private, writable copy of each blob, so that a call's changes do not reach the next call."""
+        received = {blob: self._blobs[blob] for blob in blobs if blob in self._blobs}
+        lacking = [blob for blob in blobs if blob not in received]
+        if self.node is not None:
+            files = self.node.open(OPEN_ARGUMENT, lacking)
+        else:
+            files = (os.open(os.path.join(self.blob_directory, str(blob)), os.O_RDONLY) for blob in lacking)
+        for blob in blobs:
+            yield bytearray(received[blob]) if blob in received else self._map(next(files))
+
+    def _map(self, descriptor: int) -> Any:
+        """Return a private copy of a file, and close it. Other processes share its offset, so it is never read."""
+        try:
+            mapping = mmap.mmap(descriptor, 0, access=mmap.ACCESS_COPY)
+        finally:
+            os.close(descriptor)
+        if len(self._mappings) >= MAX_MAPPED_BLOBS:
+            with mapping:
+                return bytearray(mapping)
         self._mappings.add(mapping)
         return mapping
 

@@ -1,0 +1,157 @@
+"""The ways of results between the workers of two nodes, in orders of events that real nodes produce only by chance."""
+
+from __future__ import annotations
+
+import pickle
+import unittest
+from concurrent.futures import Future
+
+import filch
+from filch import _protocol as protocol
+from filch._executor._calls import Call, Function
+from filch._executor._dispatcher import DRAIN_TIME, PARK_TIME, Dispatcher
+from filch._executor._link import CLEAN_EXIT, Link, Outcome, State
+from filch._state._packing import NOTHING
+from filch._state._program import Version
+
+SIZE = protocol.NUMBER.pack(1 << 20)
+KEY = b"k" * 16
+TRANSFERS = protocol.DEPOSIT, protocol.IMPORT, protocol.FETCH
+
+
+class TwoNodes(unittest.TestCase):
+    def setUp(self) -> None:
+        self.now = 0.0
+        self.dispatcher = Dispatcher(2, False, lambda *_: None, max_result_bytes=1 << 30)
+        self.function = Function(NOTHING, Version({}))
+        self.depots = {node: Link(0) for node in "ab"}
+        for node, depot in self.depots.items():
+            self.receive(depot, protocol.DEPOT, node.encode() * (protocol.DEPOT_ID_BYTES + 1))
+
+    def submit(self, *sources: Call, label: str = "") -> Call:
+        call = Call(self.function, NOTHING, Future(), sources)
+        call.label = label
+        (self.dispatcher._graph.arrivals if sources else self.dispatcher.queue).append(call)
+        return call
+
+    def step(self, seconds: float = 0) -> None:
+        self.now += seconds
+        for _ in range(2):  # as the pool does while the graph has events
+            self.dispatcher.step(self.now, False)
+
+    def receive(self, link: Link, kind: bytes, body: bytes = b"") -> None:
+        self.dispatcher.on_frame(link, kind, body, self.now)
+        self.step()
+
+    def start_worker(self, node: str) -> Link:
+        self.step()
+        link, task = Link(self.now), next(task for task, link in self.dispatcher.tasks.items() if link is None)
+        self.receive(link, protocol.REMOTE)
+        self.receive(link, protocol.HELLO, pickle.dumps((task, "token", node.encode() * protocol.DEPOT_ID_BYTES)))
+        self.receive(link, protocol.READY, protocol.NUMBER.pack(1 << 30))
+        return link
+
+    def keep_result(self, worker: Link) -> bytes:
+        """Let a worker end its call with a large result, and return the result's number."""
+        self.receive(worker, protocol.OFFER, SIZE)
+        assert worker.accepted_offer is not None
+        number = protocol.NUMBER.pack(worker.accepted_offer[0])
+        self.receive(worker, protocol.RECEIPT, protocol.SECONDS.pack(1) + protocol.NUMBER.pack(0))
+        return number
+
+    def orders(self, link: Link) -> list[bytes]:
+        """Return the kinds of the frames about transfers that a link has got since the last call."""
+        kinds = [bytes(frame[:1]) for frame in link.outbox]
+        link.outbox.clear()
+        return [kind for kind in kinds if kind in TRANSFERS]
+
+    def end(self, worker: Link) -> None:
+        self.dispatcher.on_close(worker, self.now)
+        self.dispatcher.on_outcome(Outcome(worker.task, "token", CLEAN_EXIT), self.now)
+        self.step()
+
+
+class Moves(TwoNodes):
+    """A call on node a needs a result from node b, which its worker has just deposited."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.sum = self.submit(self.submit(), self.submit())
+        self.taker, self.giver = self.start_worker("a"), self.start_worker("b")
+        self.keep_result(self.taker)
+        self.number = self.keep_result(self.giver)
+        self.assertEqual(self.orders(self.giver), [protocol.DEPOSIT])
+        self.receive(self.depots["b"], protocol.STORED, self.number + KEY)
+        self.assertEqual(self.orders(self.depots["a"]), [protocol.IMPORT])
+
+    def test_the_result_does_not_pass_through_the_program(self) -> None:
+        self.receive(self.depots["a"], protocol.STORED, self.number + KEY)
+        self.assertEqual((list(self.taker.calls), self.orders(self.depots["b"])), ([self.sum], []))
+        self.receive(self.taker, protocol.RESULT, protocol.SECONDS.pack(1) + pickle.dumps(0))
+        self.assertEqual([link.results for link in (self.taker, self.giver, *self.depots.values())], [{}] * 4)
+
+    def test_it_does_if_the_nodes_cannot_reach_each_other(self) -> None:
+        self.receive(self.depots["a"], protocol.REFUSED, self.number + b"!")
+        self.assertEqual(self.orders(self.depots["b"]), [protocol.FETCH])
+        self.receive(self.depots["b"], protocol.VALUE, self.number + pickle.dumps(0))
+        self.assertEqual(list(self.taker.calls), [self.sum])
+
+    def test_a_result_that_is_lost_on_the_way_is_computed_again(self) -> None:
+        with self.assertWarnsRegex(filch.FilchWarning, "run again"):
+            self.dispatcher.on_close(self.depots["b"], self.now)
+            self.receive(self.depots["a"], protocol.REFUSED, self.number)
+        self.assertEqual([len(call.inputs) for link in (self.taker, self.giver) for call in link.calls], [0])
+
+
+class Parking(TwoNodes):
+    """A worker has deposited a result and exited, before the call that takes the result could start."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.consumer, self.depot = self.submit(self.submit()), self.depots["a"]
+        worker = self.start_worker("a")
+        self.step(11)  # its time slice ends
+        number = self.keep_result(worker)
+        self.assertEqual((worker.state, self.orders(worker)), (State.RETIRING, [protocol.DEPOSIT]))
+        self.assertIsNotNone(worker.farewell)  # it must not exit yet
+        self.receive(self.depot, protocol.STORED, number + KEY)
+        self.end(worker)
+
+    def test_the_successor_finds_it(self) -> None:
+        self.assertEqual((list(self.start_worker("a").calls), self.orders(self.depot)), ([self.consumer], []))
+
+    def test_a_worker_on_another_node_imports_it(self) -> None:
+        self.start_worker("b")
+        self.step(0.2)
+        self.assertEqual((self.orders(self.depots["b"]), self.orders(self.depot)), ([protocol.IMPORT], []))
+
+    def test_without_a_successor_the_program_fetches_it_or_gives_it_up(self) -> None:
+        self.step(PARK_TIME + 1)
+        self.assertEqual(self.orders(self.depot), [protocol.FETCH])
+        with self.assertWarnsRegex(filch.FilchWarning, "run again"):
+            self.step(DRAIN_TIME + 1)
+
+
+class Writers(TwoNodes):
+    def test_calls_that_write_wait_for_the_others(self) -> None:
+        for _ in range(4):
+            self.submit(self.submit(label="make"), label="write")
+        labels = []
+        worker = self.start_worker("a")
+        while len(labels) < 8:
+            labels.append(worker.calls[0].label)
+            if labels[-1] == "make":
+                number = self.keep_result(worker)
+                continue
+            if worker.wrote_at is None:
+                self.receive(worker, protocol.WRITTEN)
+            self.receive(worker, protocol.RESULT, protocol.SECONDS.pack(0.3) + pickle.dumps(None))
+            if worker.state is State.RETIRING and len(labels) < 8:
+                self.receive(self.depots["a"], protocol.STORED, number + KEY)
+                self.end(worker)
+                worker = self.start_worker("a")
+        self.assertEqual(labels, ["make", "write", *["make"] * 3, *["write"] * 3])
+
+
+if __name__ == "__main__":
+    unittest.main()

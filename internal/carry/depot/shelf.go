@@ -1,0 +1,206 @@
+package depot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/internal/blob/diskspace"
+	"github.com/filchsched/filch/internal/blob/pieces"
+	"github.com/filchsched/filch/internal/blob/referral"
+)
+
+// maxFiles limits the values of a node, because each keeps a descriptor open.
+const maxFiles = 8192
+
+// ErrNoRoom is the error for a value that this node cannot store.
+var ErrNoRoom = errors.New("the node has no room for a value of a Python call")
+
+// Config lists what the depots need from their node.
+type Config struct {
+	Self   string // the node's peer ID
+	Dir    string // a directory on the disk that holds the values
+	Pieces *pieces.Exchange
+	// CacheLimit returns how many bytes of arguments the node may keep for later calls, or 0 for a tenth of the disk.
+	CacheLimit func() int64
+	// Nearest returns the best of some members to ask for data of a home node, or "" if the home node is better.
+	Nearest func(home string, members []string) string
+}
+
+// A Shelf holds a node's depots and their values. It is safe for concurrent use.
+type Shelf struct {
+	node        Config
+	disk        *diskspace.Disk
+	removeCache func()
+	ctx         context.Context // ends with Close
+	cancel      context.CancelFunc
+	running     sync.WaitGroup // the goroutines of the depots
+
+	mu     sync.Mutex // guards the fields below, and those of the files and depots that say so
+	files  map[pieces.Key]*file
+	depots map[jobID]*Depot
+}
+
+// NewShelf returns an empty shelf that serves its values to other members. The caller must call Close.
+func NewShelf(c Config) *Shelf {
+	s := &Shelf{node: c, disk: diskspace.Of(c.Dir), files: make(map[pieces.Key]*file), depots: make(map[jobID]*Depot)}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.removeCache = s.disk.AddCache(s)
+	c.Pieces.HandleValues(pieces.PythonValues, s.find)
+	return s
+}
+
+// Close ends all depots and frees all values. All workers must have left. It is safe to call on nil.
+func (s *Shelf) Close() {
+	if s == nil {
+		return
+	}
+	s.cancel()
+	s.running.Wait()
+	s.removeCache()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.files {
+		s.dropLocked(f)
+	}
+}
+
+// A file holds one value. reader and value are set before done is closed, and are nil if the value has not arrived.
+type file struct {
+	key    pieces.Key
+	done   chan struct{}
+	reader *os.File
+	value  *pieces.Value
+
+	// These are set only for a complete argument, and are guarded by Shelf.mu.
+	lastUsed time.Time
+	expiry   *time.Timer
+}
+
+// add returns the file with a key. If it is new, the caller must call fill.
+func (s *Shelf) add(key pieces.Key) (f *file, isNew bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f = s.files[key]; f != nil {
+		return f, false
+	}
+	f = &file{key: key, done: make(chan struct{})}
+	s.files[key] = f
+	return f, true
+}
+
+// fill reserves room for a new file, and has write store the value and describe it. After an error, the file is gone.
+func (s *Shelf) fill(f *file, size int64, kind diskspace.Kind, write func(writer, reader *os.File) (*pieces.Value, error)) (err error) {
+	defer close(f.done)
+	defer func() {
+		if err != nil {
+			s.drop(f)
+		}
+	}()
+	s.mu.Lock()
+	isFull := len(s.files) > maxFiles
+	s.mu.Unlock()
+	if isFull {
+		return fmt.Errorf("%w: it holds %d values", ErrNoRoom, maxFiles)
+	}
+	room := s.disk.NewReservation(kind)
+	defer room.Release()
+	if err := room.Grow(size); err != nil {
+		return fmt.Errorf("%w: %w", ErrNoRoom, err)
+	}
+	writer, reader, err := createUnnamed(s.node.Dir)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNoRoom, err)
+	}
+	defer writer.Close()
+	value, err := write(writer, reader)
+	if err != nil {
+		reader.Close()
+		return err
+	}
+	f.reader, f.value = reader, value
+	return nil
+}
+
+// createUnnamed returns two descriptors of a new file, which vanishes when all processes have closed it.
+func createUnnamed(dir string) (writer, reader *os.File, err error) {
+	writer, err = os.CreateTemp(dir, "python-value-")
+	if err != nil {
+		return nil, nil, err
+	}
+	defer os.Remove(writer.Name())
+	reader, err = os.Open(writer.Name())
+	if err != nil {
+		writer.Close()
+	}
+	return writer, reader, err
+}
+
+// drop frees a file. Workers that have it open keep their descriptors, and transfers to other members fail.
+func (s *Shelf) drop(f *file) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropLocked(f)
+}
+
+func (s *Shelf) dropLocked(f *file) {
+	if s.files[f.key] != f {
+		return
+	}
+	delete(s.files, f.key)
+	if f.expiry != nil {
+		f.expiry.Stop()
+	}
+	if f.reader != nil {
+		f.reader.Close()
+	}
+}
+
+// find implements pieces.Finder. It waits for a value that is still arriving.
+func (s *Shelf) find(_ string, name pieces.Name) (*pieces.Value, error) {
+	s.mu.Lock()
+	f := s.files[name.Key]
+	s.mu.Unlock()
+	if f == nil {
+		return nil, pieces.ErrNoValue
+	}
+	select {
+	case <-time.After(referral.MaxWait):
+		return nil, referral.Referral{}
+	case <-f.done:
+	}
+	if f.value == nil {
+		return nil, pieces.ErrNoValue
+	}
+	return f.value, nil
+}
+
+// dialTimeout is how long another member may take to accept a stream, before the value goes through the home node.
+const dialTimeout = 3 * time.Second
+
+// fetchFrom downloads the value with a key from another member.
+func (s *Shelf) fetchFrom(ctx context.Context, member string, key pieces.Key, d *pieces.Download) error {
+	name := pieces.Name{Owner: pieces.PythonValues, Key: key}
+	return whileProgressing(ctx, d, func() error {
+		for {
+			err := s.node.Pieces.FetchValue(ctx, member, name, dialTimeout, d)
+			if err != (referral.Referral{}) { // the member is still fetching the value itself
+				return err
+			}
+		}
+	})
+}
+
+// whileProgressing repeats a failed attempt at a download for as long as each gets further than all before it.
+func whileProgressing(ctx context.Context, d *pieces.Download, attempt func() error) error {
+	for {
+		furthest := d.Progress()
+		err := attempt()
+		if err == nil || ctx.Err() != nil || d.Progress() <= furthest {
+			return err
+		}
+	}
+}
