@@ -6,6 +6,7 @@ import contextlib
 import functools
 import math
 import os
+import pathlib
 import signal
 import socket
 import subprocess
@@ -66,6 +67,11 @@ def add(left: Any, right: Any) -> Any:
 
 def total(array: Any) -> float:
     return float(array.sum())
+
+
+def slowly(value: Any) -> Any:
+    time.sleep(0.5)
+    return value
 
 
 def fit(seed: int) -> float:
@@ -219,6 +225,33 @@ def measure_arrays(client: Client) -> None:
         run(f"tc -n {namespace} qdisc del dev {device} root")
 
 
+def measure_merge(_tool: str) -> None:
+    """Measure a merge of Dask's data frames with filch, and report the size of the files that it reads and writes."""
+    import dask.dataframe
+    import filch
+    import numpy
+    import pandas
+
+    def merge() -> int:
+        left, right = (dask.dataframe.read_parquet(side) for side in ("left", "right"))
+        left.merge(right, on="key").to_parquet("merged")
+        return len(pandas.read_parquet("merged", columns=["key"]))
+
+    rows, partitions, generator = 1_000_000, 8, numpy.random.default_rng(0)
+    for side in "left", "right":
+        os.mkdir(side)
+        for index, keys in enumerate(numpy.split(generator.permutation(rows), partitions)):
+            pandas.DataFrame({"key": keys, side: generator.random(len(keys))}).to_parquet(f"{side}/{index}.parquet")
+    with filch.dask(2, avoid=["n1"]):
+        # The nodes must have the libraries, but none of the files above.
+        pandas.DataFrame({"key": range(100)}).to_parquet("warm.parquet")
+        warm = dask.dataframe.read_parquet("warm.parquet").repartition(npartitions=partitions)
+        warm.merge(warm.map_partitions(slowly), on="key").to_parquet("warm")
+        measure("merge", merge, rows)
+    files = [file for directory in ("left", "right", "merged") for file in pathlib.Path(directory).iterdir()]
+    report("merge-files", traffic=sum(file.stat().st_size for file in files) / 1e6)
+
+
 def run(command: str) -> None:
     subprocess.run(command.split(), check=True)
 
@@ -253,7 +286,7 @@ def measure_fault(client: Client, row: str, fault: Callable[[], None]) -> None:
     os._exit(0)  # closing the client could wait for the lost node
 
 
-PROGRAMS_WITHOUT_CLIENT = {"start": measure_start, "commands": measure_commands}
+PROGRAMS_WITHOUT_CLIENT = {"start": measure_start, "commands": measure_commands, "merge": measure_merge}
 PROGRAMS: dict[str, Callable[[Client], None]] = {
     "first": measure_first_result,
     "sklearn-cold": lambda client: measure_first_sklearn(client, "sklearn-cold"),
