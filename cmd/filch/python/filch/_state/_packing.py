@@ -26,7 +26,6 @@ MIN_BLOB_BYTES = 256 << 10
 RECENT_BLOB_BYTES = 512 << 20  # blobs that no call needs are kept up to this total, in case they are used again
 CHUNK_BYTES = 256 << 10
 MIN_MAPPED_BYTES = 4 << 20  # smaller blobs are compared by reading them
-MAX_MAPPED_BLOBS = 8  # each mapping keeps a file descriptor open
 
 
 class Blob:
@@ -37,30 +36,27 @@ class Blob:
         self.path = path
         self.size = size
         self.uses = 0
-        self.mapping: mmap.mmap | None = None  # mapping the file again would take as long as comparing it
         weakref.finalize(self, _remove, path, os.getpid())
 
     def equals(self, value: memoryview) -> bool:
         """Report whether the file has these contents. The value must have the blob's size."""
         with open(self.path, "rb") as file:
-            if os.fstat(file.fileno()).st_size != self.size:
-                return False
             if self.size >= MIN_MAPPED_BYTES and not value.readonly:  # ctypes refuses a buffer that is read-only
                 with contextlib.suppress(AttributeError, ImportError, OSError, ValueError):  # reading still works
-                    self.mapping = self.mapping or mmap.mmap(file.fileno(), self.size, access=mmap.ACCESS_COPY)
-                    return _are_equal(self.mapping, value)
+                    return _begins_with(file.fileno(), value)
             chunks = (value[start:start + CHUNK_BYTES] for start in range(0, self.size, CHUNK_BYTES))
             return all(file.read(CHUNK_BYTES).startswith(chunk) for chunk in chunks)
 
 
-def _are_equal(mapping: mmap.mmap, value: memoryview) -> bool:
+def _begins_with(descriptor: int, value: memoryview) -> bool:
     """Compare a file with a writable buffer in place. Python's own comparisons either copy the data, or are slower."""
     import ctypes
 
     def address(buffer: Any) -> object:
         return ctypes.byref(ctypes.c_char.from_buffer(buffer))
 
-    return bool(ctypes.CDLL(None).memcmp(address(mapping), address(value), ctypes.c_size_t(value.nbytes)) == 0)
+    with mmap.mmap(descriptor, value.nbytes, access=mmap.ACCESS_COPY) as mapping:
+        return bool(ctypes.CDLL(None).memcmp(address(mapping), address(value), ctypes.c_size_t(value.nbytes)) == 0)
 
 
 def _remove(path: str, owner: int) -> None:
@@ -79,29 +75,20 @@ class BlobStore:
         self._numbers = itertools.count(1)
         self._by_checksum: weakref.WeakValueDictionary[tuple[int, int], Blob] = weakref.WeakValueDictionary()
         self._by_size: weakref.WeakValueDictionary[int, Blob] = weakref.WeakValueDictionary()
-        self._mapped: collections.deque[weakref.ref[Blob]] = collections.deque()
         self._recent: collections.deque[Blob] = collections.deque()
 
     def add(self, value: memoryview) -> Blob:
         """Return the blob with these contents. A value is always compared, because its owner may have changed it."""
         with self._lock:
             blob = self._by_size.get(value.nbytes)  # the usual case needs no checksum
-            if blob is None or not self._matches(blob, value):
+            if blob is None or not blob.equals(value):
                 key = value.nbytes, zlib.crc32(value)
                 blob = self._by_checksum.get(key)
-                if blob is None or not self._matches(blob, value):
+                if blob is None or not blob.equals(value):
                     blob = self._write(value)
                 self._by_checksum[key] = self._by_size[value.nbytes] = blob
             blob.uses += 1
             return blob
-
-    def _matches(self, blob: Blob, value: memoryview) -> bool:
-        was_mapped, is_equal = blob.mapping is not None, blob.equals(value)
-        if blob.mapping is not None and not was_mapped:
-            self._mapped.append(weakref.ref(blob))
-            if len(self._mapped) > MAX_MAPPED_BLOBS and (oldest := self._mapped.popleft()()) is not None:
-                oldest.mapping = None
-        return is_equal
 
     def _write(self, value: memoryview) -> Blob:
         number = next(self._numbers)
