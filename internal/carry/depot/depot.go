@@ -285,9 +285,11 @@ func (d *Depot) store(number uint64, size int64, write func(writer, reader *os.F
 	case !errors.Is(err, ErrNoRoom) && !errors.Is(err, pieces.ErrNoValue):
 		rest = []byte{unreachableMark}
 	}
-	if err := d.tell(kind, number, bytes.NewReader(rest), int64(len(rest))); err != nil {
-		d.end(err)
-	}
+	s.running.Go(func() { // a large result may occupy the connection, and a worker's exit must not wait for that
+		if err := d.tell(kind, number, bytes.NewReader(rest), int64(len(rest))); err != nil {
+			d.end(err)
+		}
+	})
 }
 
 // keep records a new result. If the depot has ended, or has that result already, it drops the file and returns false.

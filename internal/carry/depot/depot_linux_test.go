@@ -185,7 +185,7 @@ func TestAResultStaysUntilTheProgramFreesIt(t *testing.T) {
 	full.disk = diskspace.New(func() (total, free int64, err error) { return 1 << 40, 0, nil })
 	holder, holderLink := run.join(a)
 	size := int64(len(result))
-	go holder.store(7, size, func(writer, reader *os.File) (*pieces.Value, error) {
+	holder.store(7, size, func(writer, reader *os.File) (*pieces.Value, error) {
 		_, err := writer.Write(result)
 		return pieces.NewValue(reader, size), err
 	})

@@ -30,7 +30,7 @@ STORE = b"s"  # the number and the pickle of a result that several calls will ta
 MAKE_OFFERS = b"a"  # send OFFER for each large result from now on
 VERDICT = b"m"  # the number under which the worker keeps the result that it has offered; empty if it must send it
 FETCH = b"e"  # the number of a kept result that the worker must send, even during a call
-DEPOSIT = b"w"  # the number of a kept result that the worker must give to its depot, even during a call
+DEPOSIT = b"w"  # like FETCH, but the worker gives the result to its depot; WARNING has the same letter
 UNCHECKED = b"b"  # further frames, which the node then passes on without checking any file
 FREE = b"x"  # the number of a kept result that is no longer needed
 

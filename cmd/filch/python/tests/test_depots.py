@@ -31,7 +31,10 @@ class TwoNodes(unittest.TestCase):
     def submit(self, *sources: Call, label: str = "") -> Call:
         call = Call(self.function, NOTHING, Future(), sources)
         call.label = label
-        (self.dispatcher._graph.arrivals if sources else self.dispatcher.queue).append(call)
+        if sources:
+            self.dispatcher._graph.arrivals.append(call)
+        else:
+            self.dispatcher.queue.append(call)
         return call
 
     def step(self, seconds: float = 0) -> None:
@@ -136,7 +139,7 @@ class Writers(TwoNodes):
     def test_calls_that_write_wait_for_the_others(self) -> None:
         for _ in range(4):
             self.submit(self.submit(label="make"), label="write")
-        labels = []
+        labels: list[str] = []
         worker = self.start_worker("a")
         while len(labels) < 8:
             labels.append(worker.calls[0].label)
