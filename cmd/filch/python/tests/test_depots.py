@@ -46,11 +46,12 @@ class TwoNodes(unittest.TestCase):
         self.dispatcher.on_frame(link, kind, body, self.now)
         self.step()
 
-    def start_worker(self, node: str) -> Link:
+    def start_worker(self, node: str, startup_time: float = 0) -> Link:
         self.step()
         link, task = Link(self.now), next(task for task, link in self.dispatcher.tasks.items() if link is None)
         self.receive(link, protocol.REMOTE)
         self.receive(link, protocol.HELLO, pickle.dumps((task, "token", node.encode() * protocol.DEPOT_ID_BYTES)))
+        self.now += startup_time
         self.receive(link, protocol.READY, protocol.NUMBER.pack(1 << 30))
         return link
 
@@ -154,6 +155,17 @@ class Writers(TwoNodes):
                 self.end(worker)
                 worker = self.start_worker("a")
         self.assertEqual(labels, ["make", "write", *["make"] * 3, *["write"] * 3])
+
+    def test_a_write_waits_for_another_worker_no_longer_than_a_restart_takes(self) -> None:
+        write = self.submit(self.submit(label="make"), label="write")
+        self.dispatcher._graph.backlogs.note_write(write)
+        worker = self.start_worker("a", startup_time=2)
+        self.submit(self.submit(label="make"), label="write")
+        self.start_worker("b")
+        self.keep_result(worker)
+        self.assertEqual(list(worker.calls), [])
+        self.step(2)
+        self.assertEqual(list(worker.calls), [write])
 
 
 if __name__ == "__main__":

@@ -95,7 +95,7 @@ class Backlogs:
         if self._unplaced and (backlog or first is None or self._unplaced[0][0] < first.number):
             return self._unplaced[0][2]
         if backlog:
-            return backlog[0]
+            return None if self._expects_other_calls(link, backlog[0]) else backlog[0]
         if link.calls:
             return first
         if first is None:
@@ -103,7 +103,20 @@ class Backlogs:
         while queue and isinstance(call := queue[0], Call) and _is_root(call):
             queue.popleft()
             self.add(call, link, is_urgent=False)
-        return backlog[0] if backlog else first
+        if not backlog:
+            return first
+        return None if self._expects_other_calls(link, backlog[0]) else backlog[0]
+
+    def _expects_other_calls(self, link: Link, call: Call) -> bool:
+        """Report whether a worker should delay a write for calls that are about to become ready.
+
+        They would need a new worker afterwards, so the delay pays while it is shorter than the worker's start-up time.
+        """
+        if not call.inputs or not self._puts_off(link, call) or self.now - link.used_at >= link.startup_time():
+            return False
+        if any(other.depot is not None and other.depot.incoming for other in self._by_worker):
+            return True
+        return any(other.calls and self.needs_unwritten_worker(other.calls[0]) for other in self._by_worker)
 
     def take(self, link: Link, call: Call) -> bool:
         """Remove the call that next_for has returned. It returns False if that call is in the queue instead."""
