@@ -165,7 +165,7 @@ class Writers(TwoNodes):
         self.keep_result(worker)
         self.assertEqual(list(worker.calls), [])
         self.step(2)
-        self.assertEqual(list(worker.calls), [write])
+        self.assertEqual((list(worker.calls), self.orders(worker)), ([write], [protocol.DEPOSIT]))
 
 
 if __name__ == "__main__":

@@ -42,17 +42,18 @@ class Backlogs:
         if len(self._large_kinds) < MAX_KINDS:
             self._large_kinds.add(call.kind())
 
-    def _writes(self, call: Call) -> bool:
+    def is_likely_to_write(self, call: Call) -> bool:
         return bool(self._writing_kinds) and call.kind() in self._writing_kinds
 
     def _puts_off(self, link: Link, call: Call) -> bool:
         """Report whether a call is likely to write, and the worker should run others first."""
-        return self._writes(call) and link.wrote_at is None and link.is_remote and link.has_room_for(link.room // 2)
+        can_wait = link.wrote_at is None and link.is_remote and link.has_room_for(link.room // 2)
+        return can_wait and self.is_likely_to_write(call)
 
     def needs_unwritten_worker(self, call: Call) -> bool:
         """Report whether a call is likely to have a large result that could stay on its node."""
         is_droppable = isinstance(call.future, Result) and call.future.is_dropped()
-        return is_droppable and call.kind() in self._large_kinds and not self._writes(call)
+        return is_droppable and call.kind() in self._large_kinds and not self.is_likely_to_write(call)
 
     def __len__(self) -> int:
         return len(self._unplaced) + sum(map(len, self._by_worker.values()))
@@ -88,8 +89,8 @@ class Backlogs:
     def next_for(self, link: Link, queue: Queue, first: Call | None) -> Call | None:
         """Return the call that a worker should run next, without taking it. first is the first call of the queue."""
         backlog = self._backlog_of(link)
-        if backlog and self._writes(backlog[-1]) and not self._puts_off(link, backlog[-1]):
-            backlog.rotate(0 if self._writes(backlog[0]) else 1)
+        if backlog and self.is_likely_to_write(backlog[-1]) and not self._puts_off(link, backlog[-1]):
+            backlog.rotate(0 if self.is_likely_to_write(backlog[0]) else 1)
         if backlog and backlog[0].inputs and not self._puts_off(link, backlog[0]):
             return backlog[0]
         if self._unplaced and (backlog or first is None or self._unplaced[0][0] < first.number):

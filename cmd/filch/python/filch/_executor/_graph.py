@@ -203,6 +203,10 @@ class Graph:
 
     def send_inputs(self, call: Call, link: Link) -> None:
         """Send a worker the inputs of its next call. It keeps a copy of the large ones that other calls take too."""
+        if link.depot is not None and self.backlogs.is_likely_to_write(call):
+            for kept in link.results.values():  # the write ends the worker, perhaps by a restart that would lose them
+                if kept.stage is Stage.DONE:
+                    self._bring(kept, link)
         values: list[int | bytes] = []
         for result in call.inputs:
             result.was_used = True
