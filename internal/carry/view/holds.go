@@ -77,16 +77,16 @@ var lockWords = []string{"lock", "lck", "lockfile", "lockdir", "mutex", "pid", "
 // IsLockName reports whether a path is so likely to be a lock that other processes may be shown an empty entry in its
 // place. That would be wrong for a name under which a command publishes data. Git's locks protect only its own files.
 func IsLockName(at string) bool {
-	words := strings.FieldsFunc(strings.ToLower(path.Base(at)), func(r rune) bool { return !unicode.IsLetter(r) })
+	name := strings.ToLower(strings.TrimLeft(path.Base(at), "."))
 	parent := strings.ToLower(strings.TrimLeft(path.Base(path.Dir(at)), "._"))
+	words := strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) })
 	switch {
 	case strings.Contains(at, ".git/"):
 		return false
-	case parent == "locks" || parent == "claims":
+	case len(words) > 0 && slices.Contains(lockWords, words[len(words)-1]):
 		return true
-	case len(words) == 0:
+	case strings.ContainsFunc(path.Ext(name), unicode.IsLetter): // any other extension stands for data
 		return false
 	}
-	hasExtension := strings.ContainsFunc(path.Ext(strings.TrimLeft(path.Base(at), ".")), unicode.IsLetter)
-	return slices.Contains(lockWords, words[len(words)-1]) || !hasExtension && slices.Contains(lockWords, words[0])
+	return parent == "locks" || parent == "claims" || len(words) > 0 && slices.Contains(lockWords, words[0])
 }
