@@ -4,16 +4,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"testing"
 )
 
 // TestAKilledHomeLeavesNoLock passes the records of placeholders to the cleanup of the next process. A file that another
 // process has filled in the meantime stays.
 func TestAKilledHomeLeavesNoLock(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("only Linux tells whether another process has a file open")
-	}
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	dir := t.TempDir()
 	f, err := Open(dir, Choice{})
