@@ -45,7 +45,7 @@ func TestTasksOfASnapshotDoNotLoseUpdates(t *testing.T) {
 	}{
 		"a counter":            {before: "read n <n", after: "echo $((n+1)) >n"},
 		"with replicas":        {before: "read n <n", after: "echo $((n+1)) >n", args: []string{"--copies", "2"}},
-		"appends under a lock": {before: "exec 9<lock; flock 9; n=$(tail -n 1 n)", after: "echo $((n+1)) >>n"},
+		"appends under a lock": {before: "exec 9<lock", after: "flock 9; n=$(tail -n 1 n); echo $((n+1)) >>n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHousehold(t, 3, map[string]string{"n": "0\n", "lock": ""})
@@ -57,12 +57,21 @@ func TestTasksOfASnapshotDoNotLoseUpdates(t *testing.T) {
 	}
 }
 
-// TestALockOfASnapshotProtectsWhatATaskReads has each task write its own file, with a number above those in all files.
+// TestALockOfASnapshotProtectsWhatATaskReads has each task write its own file, with a number above those in all files. An
+// exclusive lock admits one task at a time. A shared lock admits all, so that only the check of their results orders them.
 func TestALockOfASnapshotProtectsWhatATaskReads(t *testing.T) {
-	h := newHousehold(t, 3, map[string]string{"n1": "0\n", "n2": "0\n", "n3": "0\n", "lock": ""})
-	h.runTogether("exec 9<lock; flock 9; n=$(sort n1 n2 n3 | tail -n 1)", "echo $((n+1)) >n{}")
-	if got := slices.Sorted(slices.Values([]string{h.read("n1"), h.read("n2"), h.read("n3")})); strings.Join(got, "") != "1\n2\n3\n" {
-		t.Errorf("the tasks have drawn the numbers %q", got)
+	const read, write = "n=$(sort n1 n2 n3 | tail -n 1)", "echo $((n+1)) >n{}"
+	for name, c := range map[string]struct{ before, after string }{
+		"exclusive": {"exec 9<lock", "flock 9; " + read + "; " + write},
+		"shared":    {"exec 9<lock; flock -s 9; " + read, write},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHousehold(t, 3, map[string]string{"n1": "0\n", "n2": "0\n", "n3": "0\n", "lock": ""})
+			h.runTogether(c.before, c.after)
+			if got := slices.Sorted(slices.Values([]string{h.read("n1"), h.read("n2"), h.read("n3")})); strings.Join(got, "") != "1\n2\n3\n" {
+				t.Errorf("the tasks have drawn the numbers %q", got)
+			}
+		})
 	}
 }
 

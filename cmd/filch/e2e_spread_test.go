@@ -412,17 +412,13 @@ func TestAnInputThatNoCommandCanBeGivenFailsAtOnceOnAPeerToo(t *testing.T) {
 	}
 }
 
-// Where there is no room for what peers send, a run fails and says so, as it does for what runs here.
-func TestARunWithoutRoomForWhatPeersSendFails(t *testing.T) {
+// A run reads the large outputs of peers from its node's files, so it needs no room of its own for them.
+func TestARunNeedsNoRoomForWhatPeersSend(t *testing.T) {
 	nodes := startCluster(t, 2)
 	run := nodes[0].filchRun(t, t.TempDir(), "-k", "--on", "n1", "head -c 20000000 /dev/zero; : {}", ":::", "1", "2")
 	run.Env = append(run.Env, "TMPDIR=/proc/nonexistent/for/outputs")
-	_, errs, code := finish(t, run)
-	if code != 255 || !strings.Contains(errs, "(create the missing directory") || !strings.Contains(errs, "/proc/nonexistent/for/outputs") {
-		t.Errorf("exit %d\n%s", code, errs)
-	}
-	if strings.Contains(errs, "12D3") {
-		t.Errorf("it is not the fault of a node:\n%s", errs)
+	if out, errs, code := finish(t, run); code != 0 || out != strings.Repeat("\x00", 40_000_000) {
+		t.Errorf("exit %d after %d bytes\n%s", code, len(out), errs)
 	}
 }
 

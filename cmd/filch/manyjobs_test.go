@@ -21,6 +21,10 @@ import (
 func TestWaitUsesTheOutcomeFromTheList(t *testing.T) {
 	ended := time.Now()
 	node := answers(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/nodes" {
+			json.NewEncoder(w).Encode(control.Members{})
+			return
+		}
 		if r.URL.Path != "/v1/jobs" {
 			control.Refuse(w, &control.Error{Status: http.StatusNotFound, Message: "there is no job", Reason: control.ReasonNotFound})
 			return

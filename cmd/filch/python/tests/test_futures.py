@@ -291,6 +291,7 @@ class Remote(Local):
 
     def test_an_idle_worker_leaves_for_another_job_and_for_a_cordon(self) -> None:
         self.addCleanup(lambda: subprocess.run([PROGRAM, "uncordon", "n2"], capture_output=True))
+        pair = "n1", "n2"  # the nodes of other tests stay listed after they have gone
         for node, cores, command in [
             ("n1", 1, ["run", "--on", "n1", "true", ":::", "1"]),
             ("n2", 2, ["run", "--anywhere", "--on", "n2", "true", ":::", "1"]),
@@ -300,7 +301,7 @@ class Remote(Local):
                 pool = self.executor(on=node, cores=cores)
                 pool.submit(abs, 1).result()
                 self.wait_until_resting(pool)
-                until("the cores are free", lambda: all(node["free_cores"] for node in query("nodes")))
+                until("the cores are free", lambda: all(n["free_cores"] for n in query("nodes") if n["name"] in pair))
                 subprocess.run([PROGRAM, *command], check=True, capture_output=True)
                 until("the worker has exited", lambda: not pool._pool._dispatcher.tasks)
 
