@@ -18,7 +18,6 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/filchsched/filch/gossip/internal/bypass"
-	"github.com/filchsched/filch/internal/base/ownsockets"
 )
 
 // This file dials and accepts the TCP connections to which busy streams move (package bypass). They use the node's TCP
@@ -83,10 +82,9 @@ func (h *Host) bypassAddrs(c network.Conn) []string {
 // dialBypass connects to the peer of a connection over TCP.
 func (h *Host) dialBypass(ctx context.Context, c network.Conn) (_ *bypass.Pipe, err error) {
 	err = errNoBypass
-	dialer := net.Dialer{Control: ownsockets.Control}
 	for _, addr := range h.bypassAddrs(c) {
 		var conn net.Conn
-		if conn, err = dialer.DialContext(ctx, "tcp", addr); err != nil {
+		if conn, err = tcpDialer.DialContext(ctx, "tcp", addr); err != nil {
 			continue
 		}
 		var pipe *bypass.Pipe

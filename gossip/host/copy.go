@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"crypto/tls"
-	"net"
 	"sync"
 	"time"
 
@@ -48,7 +47,7 @@ func FindCopy(ctx context.Context, cfg Config, addrs []ma.Multiaddr) string {
 
 // findsOwnKeyAt reports whether the process at a TCP address completes a handshake with this node's private key.
 func (a *admission) findsOwnKeyAt(ctx context.Context, addr string) bool {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	conn, err := tcpDialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return false
 	}

@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/internal/base/ownsockets"
 )
 
 // isPortClosed reports whether the machine at a TCP address answers that nothing listens there. A firewall's ICMP
@@ -14,7 +16,10 @@ import (
 // arrived.
 func isPortClosed(ctx context.Context, at string) bool {
 	twin := -1 // a duplicate of the socket's descriptor, which outlives a failed dial
-	d := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
+	d := net.Dialer{Control: func(network, address string, c syscall.RawConn) error {
+		if err := ownsockets.Control(network, address, c); err != nil {
+			return err
+		}
 		return c.Control(func(fd uintptr) {
 			if twin < 0 {
 				twin, _ = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0)

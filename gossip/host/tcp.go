@@ -21,9 +21,11 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/muxer/yamux"
 	"github.com/libp2p/go-libp2p/p2p/net/upgrader"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
+	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/filchsched/filch/gossip/internal/bypass"
+	"github.com/filchsched/filch/internal/base/ownsockets"
 )
 
 // tlsProtocolID is the security protocol that both sides negotiate at the start of a TCP connection. It differs from
@@ -51,8 +53,12 @@ func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool, ac
 	}
 	front.Upgrader = u
 	// With port reuse, a second node on the same port would go unnoticed.
-	return tcp.NewTCPTransport(front, nil, nil, tcp.DisableReuseport())
+	dialerFor := func(ma.Multiaddr) (tcp.ContextDialer, error) { return tcpDialer, nil }
+	return tcp.NewTCPTransport(front, nil, nil, tcp.DisableReuseport(), tcp.WithDialerForAddr(dialerFor))
 }
+
+// tcpDialer dials other nodes so that the connections do not count as those of a command.
+var tcpDialer = &net.Dialer{Control: ownsockets.Control}
 
 // tcpUpgrader wraps libp2p's upgrader so that accepted connections pass through the handshake limiter.
 type tcpUpgrader struct {
