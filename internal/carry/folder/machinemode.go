@@ -107,11 +107,15 @@ func answerChanged(m servedMachine, l *wire.MachineQuery) (s wire.QueryReply, er
 	if i := slices.IndexFunc(l.Since, func(c wire.ChangeCursor) bool { return c.Of == m.ID() }); i >= 0 {
 		since = l.Since[i].Now
 	}
+	s.Clock = time.Now().UnixNano() // the reply has all changes up to this time
+	if g, ok := m.(*snapshotMachine); ok {
+		s.Clock += int64(g.Stored().Ahead) // a snapshot's times are by the clock of its origin
+	}
 	c, err := m.Changed(since)
 	if err != nil {
 		return s, err
 	}
-	s.Now, s.Clock = c.Next, time.Now().UnixNano()
+	s.Now = c.Next
 	for path, f := range c.Folders {
 		if names, ok := c.Names[path]; ok && !f.Missing {
 			s.Folders = append(s.Folders, wire.PartialUpdate(path, &f, names))

@@ -198,6 +198,9 @@ func (m *Machine) handleEvent(id int32, mask uint32, name string) {
 		if mask&unix.IN_CLOSE_WRITE != 0 {
 			k.dir.noteClosedByWriter(name)
 		}
+		if mask&(unix.IN_DELETE|unix.IN_MOVED_FROM) != 0 && k.name == "" {
+			k.dir.removals.add(name)
+		}
 		switch {
 		case k.name != "":
 			m.watcher.markStale(k.dir, k.name)

@@ -34,6 +34,7 @@ type dirState struct {
 	cachedFiles   map[string]bool   // files that members have cached; true if closed by a writer since the last check
 	checksByName  map[string]int    // the cached files that are not quiet, with the checks since their last event
 	formerlyEmpty map[string]uint64 // files that were empty, with the sequence number of the change that filled them
+	removals      *removals         // nil unless the directory may not be listed
 }
 
 // maxLookups bounds the directories that members can request, and the names that they can look up in unlisted
@@ -62,7 +63,7 @@ func (m *Machine) List(dir string) (tree.Folder, error) {
 }
 
 // Look returns the entry for a path in a directory that may not be listed. The error wraps fs.ErrNotExist if the path
-// does not exist.
+// does not exist. The entry then has only a CTime, which is no earlier than the removal of the path, if that is recent.
 func (m *Machine) Look(at string) (e tree.Entry, err error) {
 	if err := validatePath(at); err != nil {
 		return e, err
@@ -94,6 +95,7 @@ func (m *Machine) Look(at string) (e tree.Entry, err error) {
 	if i, ok := tree.Find(f.listing.Entries, name); ok {
 		return f.listing.Entries[i], nil
 	}
+	e.CTime = m.removalTime(f, name)
 	return e, &fs.PathError{Op: "find", Path: at, Err: fs.ErrNotExist}
 }
 
@@ -149,6 +151,9 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 	f.listing, f.loaded = now, true
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if now.Partial && f.removals == nil {
+		f.removals = &removals{byName: make(map[string]int64)}
+	}
 	if !known {
 		f.namesSinceSeq = m.lastSeq
 		return nil

@@ -50,6 +50,7 @@ type machineClient struct {
 
 	changedMu      sync.Mutex             // serializes the calls of Changed
 	pendingChanges map[string]tree.Folder // changes that Changed has received and not yet returned
+	knownUntil     atomic.Int64           // see ChangesKnownUntil
 
 	mu             sync.Mutex               // guards the fields below
 	listings       map[string]cachedListing // the cached listings by directory, with times by the home's clock
@@ -253,6 +254,12 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 	return all, nil
 }
 
+// ChangesKnownUntil implements files.Live.
+func (o *machineClient) ChangesKnownUntil() int64 { return o.knownUntil.Load() }
+
+// MayStayOutdated implements files.Live.
+func (o *machineClient) MayStayOutdated(at string) bool { return mayStayOutdated(at) }
+
 // collectChanges adds the home's changes to pendingChanges. If the trail of the program in ctx is unknown, it also fetches the
 // trail and its listings, and prefetches its files. The caller holds changedMu.
 func (o *machineClient) collectChanges(ctx context.Context) error {
@@ -285,6 +292,7 @@ func (o *machineClient) collectChanges(ctx context.Context) error {
 		whole := by == s.Of || !slices.ContainsFunc(slices.Collect(maps.Keys(o.listings)), func(path string) bool { return !now.watchedDirs[path] })
 		o.mu.Unlock()
 		if whole && complete && len(unseen) == 0 {
+			o.knownUntil.Store(s.Clock - o.client.ClockOffset())
 			if began, ok := ctx.Value(homeStateAtStartKey{}).(*homeStateAtStart); ok {
 				*began = homeStateAtStart{s.ChangeCursor, s.Clock, s.Validates}
 			}

@@ -38,6 +38,8 @@ type pausingHome struct {
 	reportMu sync.Mutex // held by the request that reports the paused commands
 }
 
+var _ files.Live = (*pausingHome)(nil)
+
 // List implements files.Home.
 func (h *pausingHome) List(ctx context.Context, dir string) (f tree.Folder, err error) {
 	err = h.untilAnswered(ctx, dir, func() (err error) { f, err = h.machineClient.List(ctx, dir); return err })

@@ -96,3 +96,13 @@ func (w writeWatcher) MayUseOutdated(thread uint32, path string) bool {
 	_, hasRechecker := one.ctx.Value(recheckerKey{}).(*Rechecker)
 	return one.hasOwnFile(path) || !hasRechecker && !one.isInsideMutex()
 }
+
+// HasOwnVersion implements files.Watcher.
+func (w writeWatcher) HasOwnVersion(m *files.Moment, path string, isNew bool) bool {
+	one := w.commandWith(m)
+	if one == nil {
+		return false
+	}
+	info, err := os.Lstat(filepath.Join(one.appends.upperDir, path))
+	return err == nil && (isNew || !info.IsDir()) || one.isOwnLock(path)
+}

@@ -199,6 +199,7 @@ func (s *Server) askHomeUntilResolved(c caller, try func() *tree.Question) error
 	for {
 		s.mu.Lock()
 		q := try()
+		s.noteLateAnswers()
 		s.mu.Unlock()
 		if q == nil {
 			return nil
@@ -225,6 +226,7 @@ func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 		defer s.mu.Unlock()
 		if err == nil {
 			s.tree.Listed(q, l)
+			s.noteLateAnswers()
 		}
 		return err
 	}
@@ -236,7 +238,8 @@ func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
-		s.tree.Looked(q, e)
+		s.tree.Looked(q, e, one.CTime)
+		s.noteLateAnswers()
 	}
 	return err
 }

@@ -12,7 +12,8 @@
 // # What a command sees
 //
 // A command sees the home node's files as they were when it started. This holds for every directory that any command
-// had accessed by then. Other directories appear as they were at their first access. The modification time of a
+// had accessed by then. Other directories appear as they were at their first access. A command that finds a later change in
+// one of them cannot go on to use the versions from before that change (causality_linux.go). The modification time of a
 // directory is exact only if the directory has been accessed.
 //
 // Contents are fetched at the first read, and large files arrive while they are being read. If the file has changed on

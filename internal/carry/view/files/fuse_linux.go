@@ -47,7 +47,7 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 	}
 	dir, _ := k.node(in.NodeId)
 	at := path.Join(dir.Path, name)
-	if status := k.checkOutdated(c, at, accessName); status != fuse.OK {
+	if status := k.checkLookup(c, dir.Path, at); status != fuse.OK {
 		if n != nil {
 			k.forget(n.ID, 1)
 		}
@@ -68,7 +68,7 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 		}
 	}
 	if n == nil { // a reply with node ID 0 lets the kernel cache that the name does not exist
-		cached := !k.reportMissing(&dir, name) && !watched && !isTakenDir(&dir) && !k.outdated.has(nil, at, accessName)
+		cached := !k.reportMissing(&dir, name) && !watched && !isTakenDir(&dir) && k.outdated.mayCacheName(dir.Path, at)
 		if k.recordMiss(c, &dir, name, cached); cached {
 			out.SetEntryTimeout(cacheTTL)
 		}
@@ -88,6 +88,16 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 		k.recordMiss(c, &dir, name, false)
 	}
 	return fuse.OK
+}
+
+// checkLookup returns the status for the lookup of a path in the directory dir.
+func (k *fuseHandler) checkLookup(c caller, dir, at string) fuse.Status {
+	for _, accessed := range []tree.Subject{listingOf(dir), {Path: at}} {
+		if status := k.noteAccess(c, accessed); status != fuse.OK {
+			return status
+		}
+	}
+	return k.checkOutdated(c, at, accessName)
 }
 
 // reportMissing tells the Home, if it is a Noticer, that a name does not exist. It returns true if the Noticer wants to
@@ -114,10 +124,10 @@ func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
 	out.NodeId = n.ID
 	// The kernel opens special files without a request, so it must not cache their names, nor those of whiteouts.
 	isObserved := isSpecial(n) || isWhiteout(n) || k.observesLooks(n) || k.mayBeLock(dir, n) || n.Path == procPath
-	if !isObserved && !k.outdated.has(nil, n.Path, accessName) {
+	if !isObserved && k.outdated.mayCacheName(dir.Path, n.Path) {
 		out.SetEntryTimeout(cacheTTL)
 	}
-	if !k.outdated.has(nil, n.Path, accessContents) {
+	if !k.outdated.has(n.Path, accessContents) {
 		out.SetAttrTimeout(cacheTTL)
 	}
 	k.fillAttributes(n, &out.Attr)
@@ -181,7 +191,7 @@ func (k *fuseHandler) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		return fuse.Status(syscall.ESTALE)
 	}
 	k.fillAttributes(&n, &out.Attr)
-	if k.outdated.has(nil, n.Path, accessContents) { // the kernel asks before it reads beyond the end of the file
+	if k.outdated.has(n.Path, accessContents) { // the kernel asks before it reads beyond the end of the file
 		return k.checkOutdated(k.callerOf(cancel, &in.InHeader), n.Path, accessContents)
 	}
 	out.SetTimeout(cacheTTL)
@@ -259,8 +269,15 @@ func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) b
 		return k.reportFailure(c, "", err)
 	}
 	n, _ := k.node(in.NodeId)
+	if status := k.noteAccess(c, listingOf(n.Path)); status != fuse.OK {
+		return status
+	}
 	if status := k.checkOutdated(c, n.Path, accessListing); status != fuse.OK {
 		return status
+	}
+	isAtEnd := int(in.Offset) >= len(dotEntries)+len(all)
+	if isAtEnd && (k.outdated.isAhead(listingOf(n.Path)) || k.outdated.has(n.Path, accessListing)) {
+		k.invalidate([]tree.Stale{{Node: n.ID}}) // another command must not get the listing from the kernel's cache
 	}
 	k.reportListing(c, &n)
 	if partial {

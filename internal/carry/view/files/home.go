@@ -18,7 +18,7 @@ type Home interface {
 	// List returns the entries of a directory. From then on, Changed reports every change in that directory.
 	List(ctx context.Context, dir string) (tree.Folder, error)
 	// Look returns one entry of a directory that cannot be listed completely (tree.Folder.Partial). The error wraps
-	// fs.ErrNotExist if the path does not exist.
+	// fs.ErrNotExist if the path does not exist. The entry's CTime is then the time of its removal, if that is known.
 	Look(ctx context.Context, path string) (tree.Entry, error)
 	// Open returns exactly the contents that the path had when the home node described it as e. The Server closes them,
 	// possibly much later.
@@ -72,6 +72,14 @@ func Read(c Contents, b []byte, at int64, wait func(func(context.Context) error)
 			return err
 		}
 	}
+}
+
+// A Live is a Home that answers with the present state of its files, which may change while commands run.
+type Live interface {
+	// ChangesKnownUntil returns a time, like tree.Entry.CTime. The latest call of Changed has reported all earlier changes.
+	ChangesKnownUntil() int64
+	// MayStayOutdated reports whether commands may use an outdated version of a path, because it is only a cache.
+	MayStayOutdated(path string) bool
 }
 
 // An Appender is a Home that wants to be notified before a command opens a file only to append to it.

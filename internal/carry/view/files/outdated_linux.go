@@ -28,15 +28,29 @@ const (
 	accessListing                     // listing the directory
 )
 
+// A finder is one of the ways in which a change on the home node becomes relevant to a running command.
+type finder int
+
+const (
+	byRecheck   finder = iota // Moment.Recheck has found it
+	byCausality               // the command has seen a later change; see causality_linux.go
+	numFinders
+)
+
+// marks holds the accesses to a path that are outdated, by finder.
+type marks [numFinders]access
+
 // maxRecordedMisses limits each set of missing names, to bound its memory.
 const maxRecordedMisses = 1 << 18
 
 // outdatedPaths records what is outdated for the running commands.
 type outdatedPaths struct {
-	isInUse atomic.Bool // byMoment is not empty
+	isInUse atomic.Bool // byMoment or ahead is not empty
 
 	mu       sync.Mutex
-	byMoment map[*Moment]map[string]access
+	byMoment map[*Moment]map[string]marks
+	// ahead has the paths that are ahead of each command, and that it has not accessed yet. A state may be nil.
+	ahead map[*Moment]map[tree.Subject]*laterState
 	// The overlay never asks again for a name that a command has missed, so the creation of such a name cannot be
 	// handled later. cachedMisses has the names that the kernel may know to be missing, which any command may have missed.
 	// Moment.misses has the others.
@@ -67,7 +81,7 @@ func (m *Moment) Recheck(ctx context.Context, ignore func(path string) bool) (cr
 			if d.Was == nil && m.mayHaveMissed(d) {
 				created = d.Path
 			}
-			stale = append(stale, m.markDifference(d)...)
+			stale = append(stale, m.markDifference(d, byRecheck)...)
 		}
 	}
 	s.invalidate(stale)
@@ -89,9 +103,9 @@ func (m *Moment) IsOutdated(ctx context.Context, ignore func(path string) bool) 
 }
 
 // markDifference marks the accesses that a change has made outdated, and returns what the kernel has to forget.
-func (m *Moment) markDifference(d *tree.Difference) (stale []tree.Stale) {
-	isNewName := m.mark(d.Path, accessName)
-	isNewListing := (d.Was == nil || d.Now == nil) && m.mark(path.Dir(d.Path), accessListing)
+func (m *Moment) markDifference(d *tree.Difference, by finder) (stale []tree.Stale) {
+	isNewName := m.mark(d.Path, accessName, by)
+	isNewListing := (d.Was == nil || d.Now == nil) && m.mark(path.Dir(d.Path), accessListing, by)
 	for _, dir := range d.Dirs {
 		if isNewName {
 			stale = append(stale, tree.Stale{Node: dir, Name: path.Base(d.Path)})
@@ -101,7 +115,7 @@ func (m *Moment) markDifference(d *tree.Difference) (stale []tree.Stale) {
 		}
 	}
 	// A descriptor of a file that was replaced or deleted would show the old contents on the home node too.
-	if d.Was != nil && d.Now != nil && d.Was.Ino == d.Now.Ino && d.Was.MTime != d.Now.MTime && m.mark(d.Path, accessContents) {
+	if d.Was != nil && d.Now != nil && d.Was.Ino == d.Now.Ino && d.Was.MTime != d.Now.MTime && m.mark(d.Path, accessContents, by) {
 		m.server.mu.Lock()
 		defer m.server.mu.Unlock()
 		if id, ok := m.server.tree.File(d.Path, d.Was); ok {
@@ -112,17 +126,19 @@ func (m *Moment) markDifference(d *tree.Difference) (stale []tree.Stale) {
 }
 
 // mark records that an access to a path is outdated, and reports whether that is new.
-func (m *Moment) mark(at string, how access) bool {
+func (m *Moment) mark(at string, how access, by finder) bool {
 	o := &m.server.outdated
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if m.hasEnded || o.byMoment[m][at]&how != 0 {
+	marked := o.byMoment[m][at]
+	if m.hasEnded || marked[by]&how != 0 {
 		return false
 	}
 	if o.byMoment[m] == nil {
-		o.byMoment[m] = make(map[string]access)
+		o.byMoment[m] = make(map[string]marks)
 	}
-	o.byMoment[m][at] |= how
+	marked[by] |= how
+	o.byMoment[m][at] = marked
 	o.isInUse.Store(true)
 	return true
 }
@@ -133,32 +149,50 @@ func (o *outdatedPaths) forget(m *Moment) {
 	defer o.mu.Unlock()
 	m.hasEnded = true
 	delete(o.byMoment, m)
-	o.isInUse.Store(len(o.byMoment) > 0)
+	delete(o.ahead, m)
+	o.isInUse.Store(len(o.byMoment)+len(o.ahead) > 0)
 }
 
-// has reports whether an access to a path is outdated for m, or for any Moment if m is nil.
-func (o *outdatedPaths) has(m *Moment, at string, how access) bool {
+// has reports whether an access to a path is outdated for any Moment.
+func (o *outdatedPaths) has(at string, how access) bool {
 	if !o.isInUse.Load() {
 		return false
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for other, paths := range o.byMoment {
-		if (m == nil || m == other) && paths[at]&how != 0 {
+	for _, paths := range o.byMoment {
+		if (paths[at][byRecheck]|paths[at][byCausality])&how != 0 {
 			return true
 		}
 	}
 	return false
 }
 
+// mayCacheName reports whether the kernel may cache the result of a lookup, as far as outdated paths are concerned.
+func (o *outdatedPaths) mayCacheName(dir, at string) bool {
+	return !o.has(at, accessName) && !o.isAhead(listingOf(dir)) && !o.isAhead(tree.Subject{Path: at})
+}
+
+// forbids reports whether a thread of the Moment's command must not access a path in some way.
+func (m *Moment) forbids(w Watcher, thread uint32, at string, how access) bool {
+	o := &m.server.outdated
+	o.mu.Lock()
+	marked := o.byMoment[m][at]
+	o.mu.Unlock()
+	if marked[byCausality]&how != 0 && !w.HasOwnVersion(m, at, false) {
+		return true
+	}
+	return marked[byRecheck]&how != 0 && !w.MayUseOutdated(thread, at)
+}
+
 // checkOutdated reports a thread to Needs if its access to a path is outdated, and returns the status for its request.
 // Appending is allowed, because only the new text is sent to the home node.
 func (s *Server) checkOutdated(c caller, at string, how access) fuse.Status {
 	w := s.watcher.Load()
-	if w == nil || !s.outdated.has(nil, at, how) {
+	if w == nil || !s.outdated.has(at, how) {
 		return fuse.OK
 	}
-	if m := (*w).MomentOf(c.threadID); m == nil || !s.outdated.has(m, at, how) || (*w).MayUseOutdated(c.threadID, at) {
+	if m := (*w).MomentOf(c.threadID); m == nil || !m.forbids(*w, c.threadID, at, how) {
 		return fuse.OK
 	}
 	if c.currentPathSyscall().flags&(unix.O_APPEND|unix.O_TRUNC|unix.O_ACCMODE) == unix.O_APPEND|unix.O_WRONLY {

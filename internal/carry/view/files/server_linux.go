@@ -45,6 +45,11 @@ type Server struct {
 	openFiles       openFiles
 	lateListings    sync.Map // by node ID, the []tree.Entry that awaitListing has received
 
+	// mu also guards these fields; see causality_linux.go.
+	moments               map[*Moment]bool  // the Moments that have not ended
+	isBeginning           bool              // Begin is waiting for the home node
+	answersWhileBeginning []tree.LateAnswer // they may be newer than the changes that Begin receives
+
 	watcher          atomic.Pointer[Watcher]
 	lastInspected    syscallFile
 	missingNames     missingNameCounter
@@ -78,7 +83,8 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 	}
 	s := &Server{home: h, owner: o, onMustRunAtHome: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
 	s.openFiles.byNode, s.openFiles.running = make(map[uint64]*openFile), make(map[*Moment]bool)
-	s.outdated.byMoment, s.outdated.cachedMisses = make(map[*Moment]map[string]access), make(map[tree.Stale]bool)
+	s.outdated.byMoment, s.outdated.cachedMisses = make(map[*Moment]map[string]marks), make(map[tree.Stale]bool)
+	s.outdated.ahead, s.moments = make(map[*Moment]map[tree.Subject]*laterState), make(map[*Moment]bool)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
 	s.fuseServer, err = fuse.NewServer(&fuseHandler{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
@@ -143,6 +149,8 @@ type Moment struct {
 	treeMoment *tree.Moment
 	recheckMu  sync.Mutex
 	generation int // the tree.Tree.Generation at Begin, or at the latest Recheck
+	catchUpMu  sync.Mutex
+	knownUntil int64 // see Live.ChangesKnownUntil
 
 	misses   map[tree.Stale]bool // see outdatedPaths.cachedMisses; outdatedPaths.mu guards this and hasEnded
 	hasEnded bool
@@ -152,19 +160,37 @@ type Moment struct {
 func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	s.beginMu.Lock()
 	defer s.beginMu.Unlock()
+	s.mu.Lock()
+	s.isBeginning = true
+	s.mu.Unlock()
 	changed, err := s.home.Changed(ctx)
 	if err != nil {
+		s.mu.Lock()
+		s.isBeginning, s.answersWhileBeginning = false, nil
+		s.mu.Unlock()
 		return nil, fmt.Errorf("cannot ask the home node which files have changed: %w", err)
 	}
-	s.mu.Lock()
-	m, stale := s.tree.Begin(changed)
-	generation := s.tree.Generation()
-	s.mu.Unlock()
+	moment, stale := s.addMoment(changed)
 	s.outdated.forgetMisses(stale)
 	s.invalidate(stale)
-	moment := &Moment{server: s, treeMoment: m, generation: generation, misses: make(map[tree.Stale]bool)}
 	s.openFiles.beginCommand(moment)
 	return moment, nil
+}
+
+// addMoment applies the home node's changes. It returns the Moment that results, and what the kernel has to forget.
+func (s *Server) addMoment(changed map[string]tree.Folder) (m *Moment, stale []tree.Stale) {
+	m = &Moment{server: s, misses: make(map[tree.Stale]bool)}
+	if home, ok := s.home.(Live); ok {
+		m.knownUntil = home.ChangesKnownUntil()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m.treeMoment, stale = s.tree.Begin(changed)
+	m.generation = s.tree.Generation()
+	s.noteLateAnswers()
+	m.noteAhead(s.answersWhileBeginning, nil)
+	s.isBeginning, s.answersWhileBeginning, s.moments[m] = false, nil, true
+	return m, stale
 }
 
 // invalidate removes stale names and files from the kernel's cache. That takes kernel locks which pending requests may
@@ -214,11 +240,12 @@ func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
 // End releases the overlay layers that make up the snapshot. The caller must first end the processes that use them and
 // unmount the overlay. Call End only once.
 func (m *Moment) End() {
-	m.server.outdated.forget(m)
 	m.server.openFiles.endCommand(m)
 	m.server.lastInspected.close()
 	m.server.mu.Lock()
+	delete(m.server.moments, m)
 	stale := m.server.tree.End(m.treeMoment)
 	m.server.mu.Unlock()
+	m.server.outdated.forget(m)
 	m.server.invalidate(stale)
 }

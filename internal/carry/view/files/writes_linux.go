@@ -46,6 +46,9 @@ type Watcher interface {
 	// MayUseOutdated reports whether a thread may use a path that Recheck has found to have changed, for example because
 	// its command has its own version.
 	MayUseOutdated(thread uint32, path string) bool
+	// HasOwnVersion reports whether the Moment's command does not depend on the home node's version of a path, because it has
+	// written the file or holds it as a lock. If the path is new on the home node, a directory of the command counts too.
+	HasOwnVersion(m *Moment, path string, isNew bool) bool
 }
 
 // A RewriteWatcher is a Watcher that also wants to know whether a command has done more to a file than append to it.

@@ -18,7 +18,8 @@
 // Each directory has versions, which share their unchanged subdirectories. Two moments (snapshots) thus differ only
 // where their pointers do, and a delta layer needs no list of changes. A directory is listed when a command first
 // accesses it. That listing is valid for all versions of the tree that share the directory, because no command has seen
-// a different one. A directory that was deleted before its first access is empty.
+// a different one. It can be newer than the other listings of a version, which TakeLateAnswers tells the caller. A
+// directory that was deleted before its first access is empty.
 //
 // A directory with a different device or inode than its predecessor at the same path is new, and its contents are
 // unknown. The home node need not report them.

@@ -28,7 +28,7 @@ func newKernel(t testing.TB, r *rand.Rand) *kernel {
 
 func (k *kernel) answer(q *Question) {
 	if q.Name {
-		k.tree.Looked(q, k.home.look(q.Path))
+		k.tree.Looked(q, k.home.look(q.Path), 0)
 		return
 	}
 	k.home.lists++

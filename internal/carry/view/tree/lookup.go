@@ -15,13 +15,14 @@ type Question struct {
 // Listed stores the answer to a question about a directory listing.
 func (t *Tree) Listed(q *Question, l Folder) {
 	if !q.folder.isListed { // a reported change may have supplied the listing in the meantime
-		t.fillListing(q.folder, l, nil)
+		t.fillFirstListing(q.folder, q.Path, l)
 		t.pendingDirAttrs[q.Path] = l.Own
 	}
 }
 
-// Looked stores the answer to a question about a single entry. e is nil if the path does not exist.
-func (t *Tree) Looked(q *Question, e *Entry) {
+// Looked stores the answer to a question about a single entry. e is nil if the path does not exist. changedAt is the time
+// at which the entry was last changed or was removed, or 0 if that is unknown.
+func (t *Tree) Looked(q *Question, e *Entry, changedAt int64) {
 	name := path.Base(q.Path)
 	if _, known := q.folder.get(name); known {
 		return
@@ -35,6 +36,7 @@ func (t *Tree) Looked(q *Question, e *Entry) {
 		t.updateSubdir(q.folder, e, q.folder)
 	}
 	q.folder.recordLookup(name, e, q.folder.subdirs[name])
+	t.lateAnswers = append(t.lateAnswers, LateAnswer{Subject{Path: q.Path}, changedAt})
 }
 
 // recordLookup stores the result of a lookup in a directory that the home node does not list completely.
@@ -73,6 +75,9 @@ func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 		return nil, &Question{Path: path.Join(dir, name), Name: true, folder: now}
 	}
 	f.recordLookup(name, e, now.subdirs[name])
+	if e != nil {
+		t.lateAnswers = append(t.lateAnswers, LateAnswer{Subject{Path: path.Join(dir, name)}, e.CTime})
+	}
 	return e, nil
 }
 

@@ -8,6 +8,8 @@ type Difference struct {
 	Was, Now *Entry // nil if the name did not exist, or does not exist any more
 	// Dirs holds the FUSE nodes of the name's directory in the Moment's layers, as far as the kernel knows them.
 	Dirs []uint64
+
+	IsInPartialDir bool // the name's directory cannot be listed completely
 }
 
 // Outdated returns the names that differ between m and the later Moment now. It leaves out directories in which only
@@ -19,7 +21,7 @@ func (t *Tree) Outdated(m, now *Moment) (all []Difference) {
 			return
 		}
 		add := func(name string, a, b *Entry) {
-			all = append(all, Difference{path.Join(dir, name), a, b, t.nodesOfDir(m, dir)})
+			all = append(all, Difference{path.Join(dir, name), a, b, t.nodesOfDir(m, dir), was.isPartial})
 		}
 		for _, name := range was.names() {
 			a, _ := was.get(name)

@@ -14,6 +14,7 @@ type Tree struct {
 	currentRoot     *dirVersion      // the root directory as of the last Begin, plus later listings
 	pendingDirAttrs map[string]Entry // directories' own entries from listings, by path, for the next Begin
 	generation      int
+	lateAnswers     []LateAnswer // see TakeLateAnswers
 
 	base                     *layer // the newest complete layer of files, which commands share
 	delta                    *layer // the newest layer of changes on top of base; nil if base is up to date
@@ -131,7 +132,7 @@ func (t *Tree) applyListing(dir string, l Folder) {
 		t.replaceDir(dir, t.newDir(&Entry{Ino: f.ino, Dev: f.dev, BirthTime: f.birthTime}))
 		return
 	case !f.isListed:
-		t.fillListing(f, l, nil)
+		t.fillFirstListing(f, dir, l)
 	default:
 		one := &dirVersion{id: f.id, ino: f.ino, dev: f.dev, birthTime: f.birthTime, generation: t.generation}
 		t.fillListing(one, l, f)
