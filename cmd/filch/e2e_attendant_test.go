@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -103,6 +104,52 @@ func TestCommandsShareAnAttendant(t *testing.T) {
 			_, err := os.Stat("/proc/" + strings.TrimSpace(string(pid)))
 			return err != nil
 		})
+	}
+}
+
+// TestAnAttendantGivesEachCommandItsOwnEnvironment runs commands with different variables in turn, and then at the same time.
+// --on implies --carry.
+func TestAnAttendantGivesEachCommandItsOwnEnvironment(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	node := startCluster(t, 2)[0]
+	t.Cleanup(func() {
+		for _, pid := range attendantsIn(dir) {
+			_ = exec.Command("kill", pid).Run()
+		}
+	})
+	client := func(on, script string, env ...string) *exec.Cmd {
+		c := withoutNodeEnv(filch(t, "exec", "--on", on, "--", "sh", "-c", script), append(env, "FILCH_SOCKET="+node.socket)...)
+		c.Dir = dir
+		return c
+	}
+	expect := func(on, want string, env ...string) {
+		t.Helper()
+		if out, errs, code := finish(t, client(on, `echo "$A,$B"`, env...)); out != want+"\n" || code != 0 {
+			t.Errorf("on %s with %q: %q, exit %d: %s", on, env, out, code, errs)
+		}
+	}
+	for _, on := range []string{"n0", "n1"} {
+		expect(on, "1,x", "A=1", "B=x")
+		expect(on, "2,", "A=2")
+	}
+	if n := len(attendantsIn(dir)); n != 1 {
+		t.Errorf("commands that ran in turn had %d attendants", n)
+	}
+
+	var out strings.Builder
+	waiting := client("n0", `touch begun; read line; echo "$A"`, "A=first")
+	waiting.Stdout = &out
+	input, err := waiting.StdinPipe()
+	if err = errors.Join(err, waiting.Start()); err != nil {
+		t.Fatal(err)
+	}
+	steady.Until(t, "the command has begun", func() bool { _, err := os.Stat(filepath.Join(dir, "begun")); return err == nil })
+	expect("n1", "second,", "A=second")
+	if err := errors.Join(input.Close(), waiting.Wait()); err != nil || out.String() != "first\n" {
+		t.Errorf("the first command has printed %q: %v", out.String(), err)
 	}
 }
 

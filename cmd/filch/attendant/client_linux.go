@@ -10,7 +10,7 @@ import (
 )
 
 func init() {
-	args := arguments()
+	args := os.Args
 	switch {
 	case len(args) == 2 && args[1] == Name:
 		// Close the descriptors that were inherited from the client beyond its standard streams, such as a pipe on
@@ -24,29 +24,24 @@ func init() {
 // sysCloseRange is the number of the close_range system call, which is the same on all architectures.
 const sysCloseRange = 436
 
-// arguments returns the command line, or nil if it is too long.
-func arguments() []string {
-	size := 0
-	for _, a := range os.Args {
-		size += len(a) + 1
-	}
-	if size > MaxArguments {
-		return nil
-	}
-	return os.Args
-}
-
 // mayBeCarriedExec reports whether the arguments look like filch exec --carry. The attendant makes the exact check.
-func mayBeCarriedExec(args []string) bool {
+func mayBeCarriedExec(args []string) (mayBe bool) {
 	if len(args) < 4 || args[1] != "exec" {
 		return false
 	}
 	for _, a := range args[2:] {
-		if a == "--carry" {
+		name := a[:indexOrLen(a, "=")]
+		if name == "--carry" {
 			return true
 		}
+		for _, flag := range NodeFlags {
+			mayBe = mayBe || name == "--"+flag
+		}
 	}
-	return false
+	for _, a := range args[2:] {
+		mayBe = mayBe && a != "--anywhere"
+	}
+	return mayBe
 }
 
 // isTerminal reports whether a descriptor refers to a terminal. An attendant runs in the background, so it could not
@@ -127,13 +122,13 @@ func indexOrLen(text, part string) int {
 	return len(text)
 }
 
-// socketAddress returns the abstract socket address of the attendant that suits this process. The address is a hash of
-// the program, user, directory, environment and everything else that a command inherits.
-func socketAddress() (*syscall.SockaddrUnix, bool) {
+// socketName returns the start of the abstract socket addresses of the attendants that suit this process. It has a hash of
+// the program, user, directory and everything else that a command inherits, except for the environment.
+func socketName() (string, bool) {
 	var program, folder syscall.Stat_t // the inode matters, because a directory may have been deleted and recreated
 	dir, err := syscall.Getwd()
 	if err != nil || syscall.Stat("/proc/self/exe", &program) != nil || syscall.Stat(".", &folder) != nil {
-		return nil, false
+		return "", false
 	}
 	umask := syscall.Umask(0o77)
 	syscall.Umask(umask)
@@ -153,39 +148,56 @@ func socketAddress() (*syscall.SockaddrUnix, bool) {
 	for _, text := range inheritedAttributes() {
 		add(text)
 	}
-	for _, kv := range syscall.Environ() {
-		if len(kv) < 2 || kv[:2] != "_=" {
-			add(kv)
-		}
-	}
-	return &syscall.SockaddrUnix{Name: "@" + Name + "-" + itoa(syscall.Geteuid()) + "-" + itoa(int(sums[0]>>1)) + "-" + itoa(int(sums[1]>>1))}, true
+	return "@" + Name + "-" + itoa(syscall.Geteuid()) + "-" + itoa(int(sums[0]>>1)) + "-" + itoa(int(sums[1]>>1)), true
 }
 
-// delegateCommand has the attendant run the command, and exits with its exit code. It returns only if no attendant
-// accepts the command.
-func delegateCommand(args []string) {
-	at, ok := socketAddress()
-	if !ok {
-		return
-	}
-	fd, ok := connect(at)
-	if !ok {
-		return
-	}
-	defer syscall.Close(fd)
-	var text []byte
-	inherited := InheritedFDs()
+// encodeRequest returns the packet for a command, without its descriptors.
+func encodeRequest(args []string, inherited []int) (text []byte) {
 	for _, n := range inherited {
 		text = append(append(text, itoa(n)...), ' ')
+	}
+	text = append(text, 0)
+	for _, kv := range syscall.Environ() {
+		text = append(append(text, kv...), 0)
 	}
 	text = append(text, 0)
 	for _, a := range args[2:] {
 		text = append(append(text, a...), 0)
 	}
-	if syscall.Sendmsg(fd, text, syscall.UnixRights(append([]int{0, 1, 2}, inherited...)...), nil, syscall.MSG_NOSIGNAL) != nil {
-		return
+	return text
+}
+
+// findAttendant returns a connection to the attendant that has accepted the command, or false if none has.
+func findAttendant(args []string) (fd int, ok bool) {
+	inherited := InheritedFDs()
+	text, rights := encodeRequest(args, inherited), syscall.UnixRights(append([]int{0, 1, 2}, inherited...)...)
+	name, ok := socketName()
+	if !ok || len(text) > MaxRequest {
+		return 0, false
 	}
-	if b, ok := readByte(fd); !ok || b != Accepts {
+	for number := 0; ; number++ {
+		if fd, ok = connect(&syscall.SockaddrUnix{Name: name + "-" + itoa(number)}); !ok {
+			return 0, false
+		}
+		var answer byte
+		if syscall.Sendmsg(fd, text, rights, nil, syscall.MSG_NOSIGNAL) == nil {
+			answer, _ = readByte(fd)
+		}
+		if answer == Accepts {
+			return fd, true
+		}
+		syscall.Close(fd)
+		if answer != IsBusy {
+			return 0, false
+		}
+	}
+}
+
+// delegateCommand has an attendant run the command, and exits with its exit code. It returns only if no attendant
+// accepts the command.
+func delegateCommand(args []string) {
+	fd, ok := findAttendant(args)
+	if !ok {
 		return
 	}
 	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM} {

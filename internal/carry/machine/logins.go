@@ -81,13 +81,13 @@ const movedLogins = `HF_HOME/token HF_TOKEN_PATH NETRC KAGGLE_CONFIG_DIR/access_
 
 // hideMovedLogins hides the logins that the variables name, unless the user has shared those very paths. It must be called
 // after all flags have been applied.
-func (s *projectRules) hideMovedLogins(vars map[string]string) {
+func (s *projectRules) hideMovedLogins(vars *variables) {
 	for entry := range strings.FieldsSeq(movedLogins) {
 		name, below, _ := strings.Cut(entry, "/")
-		if vars[name] == "" {
+		if vars.get(name) == "" {
 			continue
 		}
-		s.hideLogin(realPath(path.Join(s.absolute(vars[name]), below)))
+		s.hideLogin(realPath(path.Join(s.absolute(vars.get(name)), below)))
 	}
 }
 

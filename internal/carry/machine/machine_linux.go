@@ -125,14 +125,18 @@ func (m *Machine) markIndexesStale(at string) {
 	}
 }
 
-// RereadEnvironments shares what has been installed in the Python environments since m was opened. Call it before m serves
-// another job.
-func (m *Machine) RereadEnvironments() {
+// Reuse prepares m for another job, whose commands have the environment env. It shares what has been installed in the Python
+// environments since m was opened. It returns false if env could lead to other rules, so that the job needs a new Machine.
+func (m *Machine) Reuse(env []string) bool {
+	if !m.scope.vars.replace(env) {
+		return false
+	}
 	m.scopeMu.RLock()
 	all := slices.AppendSeq(m.scope.pythonReader().Ambient(), maps.Keys(m.scope.environments))
 	m.scopeMu.RUnlock()
 	slices.Sort(all)
 	m.addEnvironments(slices.Compact(all))
+	return true
 }
 
 // PythonPaths returns what the Python environments add to the project and to the system's directories.

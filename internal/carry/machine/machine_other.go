@@ -79,8 +79,8 @@ func (*Machine) Kept() *Kept { return nil }
 // Names returns an error.
 func (*Machine) Names(string) ([]uint64, error) { return nil, errUnsupportedOS }
 
-// RereadEnvironments does nothing.
-func (*Machine) RereadEnvironments() {}
+// Reuse returns false.
+func (*Machine) Reuse([]string) bool { return false }
 
 // PythonPaths returns no paths.
 func (*Machine) PythonPaths() PythonPaths { return PythonPaths{} }

@@ -27,20 +27,20 @@ type modelCache struct {
 }
 
 // findModelCache locates the cache as huggingface_hub does. It must be called after all flags have been applied.
-func (s *projectRules) findModelCache(vars map[string]string) {
+func (s *projectRules) findModelCache(vars *variables) {
 	locate := func(value string) string {
-		return realPath(s.absolute(os.Expand(value, func(name string) string { return vars[name] })))
+		return realPath(s.absolute(os.Expand(value, vars.get)))
 	}
-	top := locate(cmp.Or(vars["HF_HOME"], path.Join(cmp.Or(vars["XDG_CACHE_HOME"], "~/.cache"), "huggingface")))
+	top := locate(cmp.Or(vars.get("HF_HOME"), path.Join(cmp.Or(vars.get("XDG_CACHE_HOME"), "~/.cache"), "huggingface")))
 	s.models.dirs = []string{top, realPath(path.Join(top, "hub"))}
 	for name := range strings.FieldsSeq(modelCacheVars) {
-		if vars[name] != "" {
-			s.models.dirs = append(s.models.dirs, locate(vars[name]))
+		if vars.get(name) != "" {
+			s.models.dirs = append(s.models.dirs, locate(vars.get(name)))
 		}
 	}
 	s.models.token = realPath(path.Join(top, "token"))
-	if vars["HF_TOKEN_PATH"] != "" {
-		s.models.token = locate(vars["HF_TOKEN_PATH"])
+	if vars.get("HF_TOKEN_PATH") != "" {
+		s.models.token = locate(vars.get("HF_TOKEN_PATH"))
 	}
 	s.hideLogin(s.models.token)
 	if s.statePaths[s.models.token] && !s.isState(s.models.token) && !s.isSharedByName(s.models.token) {

@@ -31,7 +31,7 @@ var kernelCacheVars = map[string]string{
 
 // addPrivateCaches finds the private caches of a user with the given name and environment. It must be called after
 // addProjectRoot.
-func (s *projectRules) addPrivateCaches(user string, vars map[string]string) {
+func (s *projectRules) addPrivateCaches(user string, vars *variables) {
 	private := append(s.belowHome(privateCaches), dedicatedCaches(vars, "XDG_CACHE_HOME")...)
 	kernels := append(s.belowHome(kernelCaches), s.belowHome(telemetryCaches)...)
 	for name, library := range kernelCacheVars {
@@ -46,7 +46,7 @@ func (s *projectRules) addPrivateCaches(user string, vars map[string]string) {
 	for _, at := range resolveCaches(private) {
 		s.privateCacheDirs[at] = !s.isTooBroad(at)
 	}
-	for _, temp := range []string{"/tmp", "/var/tmp", vars["TMPDIR"]} {
+	for _, temp := range []string{"/tmp", "/var/tmp", vars.get("TMPDIR")} {
 		if path.IsAbs(temp) {
 			kernels = append(kernels, path.Join(temp, "torchinductor_"+user))
 		}
@@ -98,9 +98,9 @@ func (s *projectRules) belowHome(list string) (paths []string) {
 
 // dedicatedCaches returns the directories in the named variables that have "cache" in their names. Users also set these
 // variables to directories such as /scratch/ann, in which a new file may be a result.
-func dedicatedCaches(vars map[string]string, names ...string) (paths []string) {
+func dedicatedCaches(vars *variables, names ...string) (paths []string) {
 	for _, name := range names {
-		if at := vars[name]; path.IsAbs(at) && hasInName(at, "cache") {
+		if at := vars.get(name); path.IsAbs(at) && hasInName(at, "cache") {
 			paths = append(paths, at)
 		}
 	}

@@ -125,7 +125,7 @@ type projectRules struct {
 	agentSocket string // the value of SSH_AUTH_SOCK
 	models      modelCache
 
-	vars         map[string]string             // the commands' environment variables
+	vars         *variables                    // the commands' environment variables
 	environments map[string]pythonenv.Contents // the Python environments that addEnvironment has added, by their prefixes
 }
 
@@ -136,13 +136,9 @@ func (p *Project) scope() (s projectRules, err error) {
 	if env == nil {
 		env = os.Environ()
 	}
-	vars := make(map[string]string)
-	for _, e := range env {
-		name, value, _ := strings.Cut(e, "=")
-		vars[name] = value
-	}
-	if filepath.IsAbs(vars["HOME"]) {
-		s.home = realPath(vars["HOME"])
+	vars := newVariables(env)
+	if filepath.IsAbs(vars.get("HOME")) {
+		s.home = realPath(vars.get("HOME"))
 	}
 	if s.dir, err = filepath.Abs(p.Dir); err == nil {
 		s.dir, err = filepath.EvalSymlinks(s.dir)
@@ -151,7 +147,7 @@ func (p *Project) scope() (s projectRules, err error) {
 		return s, fmt.Errorf("cannot resolve the commands' working directory: %w", err)
 	}
 	s.rules, s.vars, s.environments = newRules(s.home), vars, make(map[string]pythonenv.Contents)
-	userName := cmp.Or(vars["LOGNAME"], vars["USER"])
+	userName := cmp.Or(vars.get("LOGNAME"), vars.get("USER"))
 	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // Java accesses this directory at startup
 		at := "/tmp/hsperfdata_" + u.Username
 		s.areas[at], s.toolCacheDirs[at] = perMachine|mayList, true
@@ -173,13 +169,13 @@ func (p *Project) scope() (s projectRules, err error) {
 	s.addProjectRoot(realPath(p.Above))
 	s.addPrivateCaches(userName, vars)
 	s.findSession(vars)
-	for _, at := range filepath.SplitList(vars["PATH"]) {
+	for _, at := range filepath.SplitList(vars.get("PATH")) {
 		if filepath.IsAbs(at) {
 			s.shareProgramDir(realPath(at), true)
 		}
 	}
 	for _, name := range slices.Concat(pythonPrefixVars, programDirVars) {
-		for _, at := range filepath.SplitList(vars[name]) {
+		for _, at := range filepath.SplitList(vars.get(name)) {
 			at = realPath(at)
 			if filepath.IsAbs(at) && !(slices.Contains(pythonPrefixVars, name) && s.isGeneral(at)) {
 				s.shareProgramDir(at, false)

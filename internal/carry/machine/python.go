@@ -61,7 +61,7 @@ func (s *projectRules) pythonPaths() (paths PythonPaths) {
 func (s *projectRules) pythonReader() *pythonenv.Reader {
 	resultLinks := sync.OnceValue(loadResultLinks)
 	return &pythonenv.Reader{
-		Dir: s.dir, ProjectRoot: s.projectRoot, Home: s.home, Vars: s.vars, IsGeneral: s.isGeneral, IsSystem: isInSystem,
+		Dir: s.dir, ProjectRoot: s.projectRoot, Home: s.home, Getenv: s.vars.get, IsGeneral: s.isGeneral, IsSystem: isInSystem,
 		IsWritable: func(file string) bool { return isWithin(s.projectRoot, file) },
 		IsResultLink: func(link fs.FileInfo, target string) bool {
 			return resultLinks()(fs.FileInfoToDirEntry(link), target)

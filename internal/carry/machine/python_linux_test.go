@@ -210,7 +210,7 @@ func TestMetadataFromAResultSharesNothing(t *testing.T) {
 		if err := pythonenv.RecordResult(home, file); err != nil || !pythonenv.IsMetadata(file) {
 			t.Fatalf("%s: %v", file, err)
 		}
-		p.RereadEnvironments()
+		p.Reuse([]string{"HOME=" + p.home})
 		for _, job := range []*place{p, p.nextJob(Project{})} {
 			job.expect(map[string]string{"private/lib/python3.13/os.py": ""})
 			if ignored := job.PythonPaths().Ignored; !slices.Equal(ignored, []string{filepath.Join(p.home, file)}) {
@@ -221,7 +221,7 @@ func TestMetadataFromAResultSharesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.writePython(file + "=" + text)
-		p.RereadEnvironments()
+		p.Reuse([]string{"HOME=" + p.home})
 		p.expect(map[string]string{"private/lib/python3.13/os.py": "r"})
 	}
 }
@@ -274,6 +274,20 @@ func TestASnapshotKeepsWhatPythonNeeds(t *testing.T) {
 		kept.RestoreTimes(filepath.Join(p.home, name), &got)
 		if got != want {
 			t.Errorf("restored %+v, want %+v", got, want)
+		}
+	}
+}
+
+// TestAMachineIsReusedOnlyWithTheSameRules changes variables that matter for the rules, and one that does not.
+func TestAMachineIsReusedOnlyWithTheSameRules(t *testing.T) {
+	p := build(t, Project{Env: []string{"PYTHONPATH=~/lib", "SEED=1"}}, "lib/a.py=")
+	home, library := "HOME="+p.home, "PYTHONPATH="+p.home+"/lib"
+	if !p.Reuse([]string{home, library, "SEED=2"}) {
+		t.Error("another seed needs a new Machine")
+	}
+	for _, env := range [][]string{{home}, {home, library, "VIRTUAL_ENV=/opt/env"}, {home, library, "HF_HOME=/data"}} {
+		if p.Reuse(env) {
+			t.Errorf("the Machine is reused with %q", env)
 		}
 	}
 }

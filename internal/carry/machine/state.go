@@ -29,8 +29,8 @@ func HasState(show []string) bool {
 const systemBusSocket = "/run/dbus/system_bus_socket"
 
 // findSession records the user's runtime directory and SSH agent.
-func (s *projectRules) findSession(vars map[string]string) {
-	s.runtimeDir, s.agentSocket = realPath(vars["XDG_RUNTIME_DIR"]), vars["SSH_AUTH_SOCK"]
+func (s *projectRules) findSession(vars *variables) {
+	s.runtimeDir, s.agentSocket = realPath(vars.get("XDG_RUNTIME_DIR")), vars.get("SSH_AUTH_SOCK")
 	if !path.IsAbs(s.runtimeDir) || s.isTooBroad(s.runtimeDir) {
 		s.runtimeDir = "/run/user/" + strconv.Itoa(os.Geteuid())
 	}

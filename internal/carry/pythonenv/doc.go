@@ -1,7 +1,7 @@
 // Package pythonenv finds the Python environments that a command may use, and the files that they consist of. It reads
 // their metadata, and runs nothing.
 //
-//	r := pythonenv.Reader{Dir: dir, Vars: vars, ...}
+//	r := pythonenv.Reader{Dir: dir, Getenv: os.Getenv, ...}
 //	for _, prefix := range append(r.Ambient(), r.NamedBy(words)...) {
 //		contents := r.Read(prefix) // the interpreter, its data and the editable packages
 //	}

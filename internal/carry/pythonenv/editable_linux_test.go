@@ -43,6 +43,7 @@ func TestAStartFileNamesAFinder(t *testing.T) {
 		never := func(string) bool { return false }
 		r := Reader{
 			Dir: home, Home: home, IsSystem: never, IsWritable: never,
+			Getenv:       func(string) string { return "" },
 			IsGeneral:    func(dir string) bool { return dir == home },
 			IsResultLink: func(fs.FileInfo, string) bool { return false },
 		}

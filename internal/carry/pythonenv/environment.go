@@ -11,10 +11,10 @@ import (
 // A Reader examines the environments of one project. All its fields must be set, except that ProjectRoot and Home may be "".
 // It remembers directories, so use it for one examination, in one goroutine.
 type Reader struct {
-	Dir         string            // the commands' working directory
-	ProjectRoot string            // Dir or one of its ancestors
-	Home        string            // the user's home directory
-	Vars        map[string]string // the commands' environment variables
+	Dir         string                   // the commands' working directory
+	ProjectRoot string                   // Dir or one of its ancestors
+	Home        string                   // the user's home directory
+	Getenv      func(name string) string // returns one of the commands' environment variables
 
 	// IsGeneral reports whether a directory has many purposes, as the home directory and ~/.local have.
 	IsGeneral func(dir string) bool
@@ -263,7 +263,7 @@ func (c *reading) addSites(prefix string) {
 // addUserSites adds what "pip install --user" has installed for the version of Python in a prefix.
 func (c *reading) addUserSites(prefix string) {
 	base := c.pathVar("PYTHONUSERBASE", ".local")
-	if base == "" || c.Vars["PYTHONNOUSERSITE"] != "" {
+	if base == "" || c.Getenv("PYTHONNOUSERSITE") != "" {
 		return
 	}
 	for _, site := range glob(base, "lib/py*/site-packages") {

@@ -14,8 +14,8 @@ const maxProgramLookups = 64
 
 // pathVar returns the absolute path in a variable, or else a path below the home directory, or else "".
 func (r *Reader) pathVar(name, belowHome string) string {
-	if filepath.IsAbs(r.Vars[name]) {
-		return r.Vars[name]
+	if filepath.IsAbs(r.Getenv(name)) {
+		return r.Getenv(name)
 	}
 	if r.Home == "" {
 		return ""
@@ -59,12 +59,12 @@ func (r *Reader) projectDirs() []string {
 // Ambient returns the environments that a script or a makefile may use although the command line does not show it: those that
 // are activated, those of the Python in PATH, and those of the project.
 func (r *Reader) Ambient() []string {
-	candidates := []string{r.Vars["VIRTUAL_ENV"], r.Vars["CONDA_PREFIX"]}
+	candidates := []string{r.Getenv("VIRTUAL_ENV"), r.Getenv("CONDA_PREFIX")}
 	for _, name := range []string{"python", "python3"} {
 		candidates = append(candidates, r.prefixesOfProgram(r.lookPath(name))...)
 	}
 	for _, dir := range r.projectDirs() {
-		ofProject := cmp.Or(r.Vars["UV_PROJECT_ENVIRONMENT"], ".venv")
+		ofProject := cmp.Or(r.Getenv("UV_PROJECT_ENVIRONMENT"), ".venv")
 		if !filepath.IsAbs(ofProject) {
 			ofProject = filepath.Join(dir, ofProject)
 		}
@@ -112,7 +112,7 @@ func (r *Reader) NamedBy(words []string) []string {
 
 // lookPath returns the path of the program that a shell would start for a name, or "".
 func (r *Reader) lookPath(name string) string {
-	for _, dir := range filepath.SplitList(r.Vars["PATH"]) {
+	for _, dir := range filepath.SplitList(r.Getenv("PATH")) {
 		if at := r.absolute(filepath.Join(dir, name)); isExecutable(at) {
 			return at
 		}
@@ -191,19 +191,19 @@ func (r *Reader) poetryEnvironments(project string) []string {
 // poetryDir returns the directory with the environments of Poetry.
 func (r *Reader) poetryDir() string {
 	config := readText(r.poetryConfig())
-	cache := cmp.Or(r.Vars["POETRY_CACHE_DIR"], setting(config, "cache-dir"), r.pathVar("XDG_CACHE_HOME", ".cache")+"/pypoetry")
-	dir := cmp.Or(r.Vars["POETRY_VIRTUALENVS_PATH"], setting(config, "path"), "{cache-dir}/virtualenvs")
+	cache := cmp.Or(r.Getenv("POETRY_CACHE_DIR"), setting(config, "cache-dir"), r.pathVar("XDG_CACHE_HOME", ".cache")+"/pypoetry")
+	dir := cmp.Or(r.Getenv("POETRY_VIRTUALENVS_PATH"), setting(config, "path"), "{cache-dir}/virtualenvs")
 	return r.absolute(strings.ReplaceAll(dir, "{cache-dir}", cache))
 }
 
 func (r *Reader) poetryConfig() string {
-	return cmp.Or(r.Vars["POETRY_CONFIG_DIR"], r.pathVar("XDG_CONFIG_HOME", ".config")+"/pypoetry") + "/config.toml"
+	return cmp.Or(r.Getenv("POETRY_CONFIG_DIR"), r.pathVar("XDG_CONFIG_HOME", ".config")+"/pypoetry") + "/config.toml"
 }
 
 // condaEnvironments returns the environments that a command of conda or mamba, whose path is program, selects by their names.
 func (r *Reader) condaEnvironments(program string, words []string) (all []string) {
 	roots := append(r.prefixesOfProgram(program), r.pathVar("MAMBA_ROOT_PREFIX", "micromamba"), r.Home+"/.local/share/mamba", r.Home+"/.conda")
-	parents := filepath.SplitList(r.Vars["CONDA_ENVS_PATH"] + ":" + r.Vars["CONDA_ENVS_DIRS"])
+	parents := filepath.SplitList(r.Getenv("CONDA_ENVS_PATH") + ":" + r.Getenv("CONDA_ENVS_DIRS"))
 	for _, root := range roots {
 		parents = append(parents, filepath.Join(root, "envs"))
 	}

@@ -14,7 +14,7 @@ import (
 var uvHash = strings.Repeat("[0-9a-f]", 16)
 
 func (r *Reader) uvCache() string {
-	return cmp.Or(r.absolute(r.Vars["UV_CACHE_DIR"]), r.pathVar("XDG_CACHE_HOME", ".cache")+"/uv")
+	return cmp.Or(r.absolute(r.Getenv("UV_CACHE_DIR")), r.pathVar("XDG_CACHE_HOME", ".cache")+"/uv")
 }
 
 // uvEnvironments returns the environments that uv may use for a command.
@@ -28,7 +28,7 @@ func (r *Reader) uvEnvironments(words []string) (all []string) {
 		all = append(all, glob(r.uvCache(), "environments-v*/*/"+uvHash)...)
 	}
 	if runsTool(words) { // uv prefers the environment of an installed tool
-		tools := cmp.Or(r.absolute(r.Vars["UV_TOOL_DIR"]), r.pathVar("XDG_DATA_HOME", ".local/share")+"/uv/tools")
+		tools := cmp.Or(r.absolute(r.Getenv("UV_TOOL_DIR")), r.pathVar("XDG_DATA_HOME", ".local/share")+"/uv/tools")
 		for _, name := range readNames(tools) {
 			if slices.Contains(words, name) {
 				all = append(all, filepath.Join(tools, name))

@@ -50,7 +50,7 @@ var rows = []row{
 	{name: "exec-repeated", size: 10, input: flatDirectory(100),
 		filch:    `xargs -I{} filch exec --carry --on n1 cp in/{} out/{} <words`,
 		baseline: `xargs -I{} cp in/{} out/{} <words`},
-	{name: "exec-for-each-file", size: 2, input: flatDirectory(1000), // calls with different environments share no attendant
+	{name: "exec-for-each-file", size: 2, input: flatDirectory(1000), // each call has another environment
 		filch:    `cd in; xargs -I{} env FILE={} filch exec --carry --on n1 cp {} {}.copy <../words; xargs -I{} mv {}.copy ../out <../words`,
 		baseline: `cd in; xargs -I{} env FILE={} cp {} {}.copy <../words; xargs -I{} mv {}.copy ../out <../words`},
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -31,12 +32,8 @@ func ServeAttendant(socket *os.File) int {
 	if !ok {
 		return proc.ExitFilchFailed
 	}
-	runner, err := proc.New(proc.Config{})
-	if err != nil {
-		return proc.ExitFilchFailed
-	}
-	defer runner.Close()
-	runner.WarmUp()
+	var env attendantEnvironment
+	defer env.closeRunner()
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	var served atomic.Int64 // number of connected clients
@@ -55,14 +52,14 @@ func ServeAttendant(socket *os.File) int {
 			defer served.Add(-1)
 			defer restartIdleTimer()
 			defer conn.Close()
-			serveAttendantClient(conn, runner)
+			serveAttendantClient(conn, &env)
 		})
 	}
 }
 
 // serveAttendantClient runs the command that one client sends. If the attendant cannot run that command, it returns
 // without a reply, and the client runs the command itself.
-func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
+func serveAttendantClient(conn *net.UnixConn, env *attendantEnvironment) {
 	client, ok := peerPID(conn)
 	if !ok {
 		return
@@ -84,11 +81,25 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 		}
 	})
 	defer closeFiles()
-	args := strings.Split(strings.TrimSuffix(line, "\x00"), "\x00")
+	texts := strings.Split(strings.TrimSuffix(line, "\x00"), "\x00")
+	numVariables := slices.Index(texts, "")
+	if numVariables < 0 {
+		return
+	}
+	runner, err := env.acquire(texts[:numVariables])
+	if errors.Is(err, errOtherEnvironment) {
+		_, _ = conn.Write([]byte{attendant.IsBusy})
+	}
+	if err != nil {
+		return
+	}
+	release := sync.OnceFunc(env.release)
+	defer release()
+	args := texts[numVariables+1:]
 	o := execOptions{descriptors: descriptors}
 	var c cobra.Command
 	o.registerFlags(&c)
-	if c.ParseFlags(args) != nil || !o.Files.CarriesFiles() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
+	if c.ParseFlags(args) != nil || !o.isCarriedWithFiles() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
 		return // the client prints any error or help text itself
 	}
 	if _, err := conn.Write([]byte{attendant.Accepts}); err != nil {
@@ -102,6 +113,7 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 		cancel()
 	}()
 	o.Files.CallerPID = client
+	o.NoteInheritedThreads(std.err)
 	err = o.runCarried(ctx, c.Flags().Args(), std, runner)
 	if ctx.Err() != nil {
 		return // the client was killed or interrupted
@@ -109,6 +121,7 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 	code := cli.Report(err, std.err)
 	// Close the streams before replying, so that a reader sees the end of the output no later than the client exits.
 	closeFiles()
+	release() // the client's successor must find this attendant idle
 	_, _ = conn.Write([]byte{byte(code)})
 }
 

@@ -123,7 +123,7 @@ func (d *distributor) asOwner() carriedjob.Owner {
 }
 
 // machineCache holds the views of this machine that the process serves, one for each combination of directory, build
-// root and access rules. Entries are never removed, so that the commands of a build need not each scan for changes again.
+// root and access rules. They outlast their jobs, so that the commands of a build need not each scan for changes again.
 var machineCache struct {
 	mu sync.Mutex
 	by map[string]*machine.Machine
@@ -135,8 +135,11 @@ func cachedMachine(p machine.Project) (*machine.Machine, error) {
 	defer machineCache.mu.Unlock()
 	key := fmt.Sprintf("%q %q %q %q", p.Dir, p.Above, p.Show, p.DataDirs)
 	if m := machineCache.by[key]; m != nil {
-		m.RereadEnvironments()
-		return m, nil
+		if m.Reuse(os.Environ()) {
+			return m, nil
+		}
+		_ = m.Close() // an attendant changes its environment only between jobs
+		delete(machineCache.by, key)
 	}
 	m, err := machine.Open(p)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/filchsched/filch/cmd/filch/attendant"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/jobflags"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
@@ -57,9 +58,6 @@ type execOptions struct {
 	descriptors []proc.Descriptor // the caller's descriptors beyond the standard streams
 }
 
-// nodeFlags are the flags of "filch exec" that make sense only in a cluster, and therefore imply --carry.
-var nodeFlags = []string{"on", "avoid", "require", "prefer", "max-level", "as", "yield", "join", "join-file"}
-
 // refusedExecFlags lists the flags of "filch run" that make no sense for a single command whose streams are passed through.
 var refusedExecFlags = []cli.RefusedFlag{
 	{Name: "spread", Instead: "one command cannot be spread over nodes: use --prefer or --require to choose its node"},
@@ -76,7 +74,12 @@ var refusedExecFlags = []cli.RefusedFlag{
 
 // isCarried reports whether the flags let the command run on another node.
 func (o *execOptions) isCarried() bool {
-	return o.Anywhere || o.Files.CarriesFiles() || slices.ContainsFunc(nodeFlags, o.Files.Explicit.Has)
+	return o.Anywhere || o.Files.CarriesFiles() || slices.ContainsFunc(attendant.NodeFlags, o.Files.Explicit.Has)
+}
+
+// isCarriedWithFiles reports whether the flags ask for --carry, or imply it without a contradiction.
+func (o *execOptions) isCarriedWithFiles() bool {
+	return o.Files.CarriesFiles() || o.isCarried() && !o.Anywhere && !o.Files.Explicit.Has("carry")
 }
 
 // NewExecCmd returns the command "filch exec".
@@ -88,7 +91,7 @@ func NewExecCmd() *cobra.Command {
 		Long:              execLong,
 		ValidArgsFunction: jobflags.CompleteCommand,
 		RunE: func(c *cobra.Command, args []string) error {
-			if o.isCarried() && !o.Anywhere && o.Files.Explicit.Has("carry") && !o.Files.CarriesFiles() {
+			if o.isCarried() && !o.Anywhere && !o.isCarriedWithFiles() {
 				return cli.SetupError{Err: errors.New("--carry=false cannot be used with flags that choose a node, because that node needs the command's files")}
 			}
 			for _, flag := range []string{"socket", "data-dir"} {
@@ -269,8 +272,8 @@ func (o *execOptions) toRunOptions() *runOptions {
 	r.input.Pack.MaxArgs, r.descriptors = 0, o.descriptors
 	r.job = o.clusterOptions
 	r.job.Retries, r.job.Files.Carry = 1, o.Files.Carry || !o.Anywhere
-	if i := slices.IndexFunc(nodeFlags, o.Files.Explicit.Has); i >= 0 && !o.Files.CarriesFiles() {
-		r.carryImpliedBy = nodeFlags[i]
+	if i := slices.IndexFunc(attendant.NodeFlags, o.Files.Explicit.Has); i >= 0 && !o.Files.CarriesFiles() {
+		r.carryImpliedBy = attendant.NodeFlags[i]
 	}
 	r.explicit = func(name string) bool {
 		switch name {
