@@ -288,6 +288,10 @@ func Hungry(ctx context.Context) bool {
 // Blocking runs fn and lends the calling function's core to other work until fn returns. Use it when fn waits for
 // something outside the program, such as a network response. fn must not use ctx to make calls through a node. Outside
 // a task, Blocking simply runs fn.
+//
+// While calls block, a node may start up to 1,024 calls for each core. [MaxInFlight] limits them, unless they are
+// children. If children wait without Blocking, the node starts further calls after a while, so [Config.Workers] does
+// not limit them either.
 func Blocking(ctx context.Context, fn func()) {
 	a := attemptOf(ctx)
 	switch {

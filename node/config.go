@@ -46,7 +46,8 @@ type Config struct {
 	// Host is an existing libp2p host that the node shares with the program's own protocols. If it is set, Listen and
 	// MDNS must be unset. The host's key, which must be an Ed25519 key, becomes the node's identity, and the node does
 	// not close the host. Either all members of a cluster set Host or none does, because the two kinds of node cannot
-	// connect to each other.
+	// connect to each other. filch's protocol IDs begin with /filch/. Without a DataDir, wait at least a second before
+	// you restart a node on the same host.
 	Host host.Host
 	// MDNS makes the node discover members on the local network, and advertise itself there.
 	MDNS bool

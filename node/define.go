@@ -123,6 +123,11 @@ func recursive(o *defOptions) { o.isRecursive = true }
 // Version sets the function's version. Nodes exchange calls only if their versions of the function match, so choose a
 // new number whenever the argument, the result or the meaning changes. By default the version identifies the build of
 // the program, so different builds never exchange calls.
+//
+// A field may be added to the argument or result without a new version: older builds ignore it, and newer builds see
+// its zero value. A renamed field makes the value undecodable, so the call runs on the caller's node, or fails with
+// [ErrArgument] or [ErrResult]. The renaming of a field with omitempty is only logged. One program may define several
+// versions of a function, so that it also serves older callers and their stored calls.
 func Version(n uint) DefOption {
 	return func(o *defOptions) { o.version = "v" + strconv.FormatUint(uint64(n), 10) }
 }
@@ -158,6 +163,8 @@ func customCodecOf[T any](c Codec[T]) *customCodec {
 // Types also registers the concrete types of interface values in arguments and results, as in Types(Circle{},
 // Square{}). That is necessary only for types that appear nowhere else in the function's argument or result type. A
 // call with a value of an unregistered type stays on its node.
+//
+// If f returns an error from a call to g, that error needs to be registered only for g.
 func Types(values ...any) DefOption {
 	return func(o *defOptions) {
 		for _, v := range values {
@@ -223,6 +230,11 @@ func Define[A, R any](name string, fn func(context.Context, A) (R, error), o ...
 
 // DefineSelf is like [Define], but for a recursive function: fn receives the Func that DefineSelf returns. It exists
 // because Go does not allow the initialiser of a package variable to refer to that variable.
+//
+// Up to eight calls of one recursive function from one node compete as separate jobs, and further calls wait for free
+// cores. [Rate], [MaxInFlight] and [Spread] still cover all of them together, and the calls of one MapSlice are always
+// one job. A function from DefineSelf or [DefineReduce] counts as recursive from the start, and one from Define about a
+// quarter of a second after its first nested call.
 func DefineSelf[A, R any](name string, fn func(ctx context.Context, self Func[A, R], a A) (R, error), o ...DefOption) Func[A, R] {
 	var self Func[A, R]
 	called := func(ctx context.Context, a A) (R, error) { return fn(ctx, self, a) }

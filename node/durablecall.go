@@ -28,6 +28,9 @@ import (
 //
 // Cancelling the context or the Future, or stopping the process, does not cancel the job; use Job.Cancel for that. An
 // encoded result may take up to 1 MiB.
+//
+// A node counts as known to have matched if an earlier durable call of the function had the same selection, or if it
+// failed within the last six hours.
 func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
 // durableJob returns the existing job for these durable calls, or submits a new one.

@@ -32,6 +32,13 @@ type Outcome[R any] struct {
 //
 // When ctx is done, Map stops reading in, cancels the calls in flight and yields their outcomes. Those calls are also
 // cancelled if the caller stops iterating.
+//
+// Map does not copy a field that is tagged msgpack:"-". Inside a function, its copies may take an eighth of the node's
+// memory.
+//
+// Map also counts a result of the recent size for each call in flight. Until the first call has succeeded, a Map
+// without DropOldest lets only about as many calls wait as the cluster has cores, or one for each 64 MiB of its limit
+// if that is more.
 func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallOption) iter.Seq[Outcome[R]] {
 	numbered := func(yield func(Outcome[A]) bool) {
 		index := 0
@@ -113,6 +120,11 @@ func ReadConcurrently() CallOption { return func(o *callOptions) { o.readsConcur
 //
 // Map yields an outcome with [ErrDropped] for each dropped element. The input waits only if 65,536 of these have not been
 // yielded yet.
+//
+// Map also drops the new value while the caller's loop is too slow to take the finished outcomes. DropOldest does not
+// speed up earlier stages: if one of them has a low MaxInFlight, each of its calls waits for a core behind the later
+// stage, and the source falls behind without any drop. Raise that limit, or give the first stage DropOldest too. Do
+// work that must see every element in order, such as decoding video, inside the source.
 func DropOldest() CallOption {
 	return func(o *callOptions) { o.dropsOldest, o.readsConcurrently = true, true }
 }

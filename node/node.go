@@ -190,6 +190,10 @@ func (n *Node) Err() error {
 //
 // This node's jobs that have not finished by then are lost, unless they are durable. The node logs their names,
 // [Node.Jobs] still lists them, and their Wait method returns [ErrEnded].
+//
+// Running calls get three quarters of DrainTimeout. Call Drain after the program has stopped taking requests, and
+// before it closes resources that its functions use. A function that ignores its context is logged and left running.
+// The library does not shut down on a signal by itself.
 func (n *Node) Drain(ctx context.Context) error {
 	n.requestStop()
 	select {

@@ -22,6 +22,10 @@ import (
 //
 // Pure also lets filch avoid waiting for a slow node. It may start a second attempt at a call on a faster node, or discard
 // a large result of [Func.After] and compute it again.
+//
+// Saved results are a cache of at most 1,024 results in 64 MiB on each node. They serve only after a node has left or
+// fallen silent, so a call that [Retries] repeats reuses none. Work that is split by [Hungry] or [DefineReduce] is
+// usually repeated, because the repeated call splits at other points.
 func Pure() DefOption { return func(o *defOptions) { o.isPure = true } }
 
 // salvageMemoryDivisor gives the part of the memory for tasks that the results of pure calls may occupy.

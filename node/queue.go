@@ -33,6 +33,11 @@ type Queue[A any] struct {
 // the function fails is repeated, with the pauses of [Backoff], until it succeeds or fails for good; see [OnQueueFailure].
 // [Timeout] limits each attempt. A function that ignores it may still be running after its value was set aside or dropped.
 // [Rate] limits the attempts of this queue, in bursts of up to a second's worth.
+//
+// Values travel in batches of about a second and at most 1 MB. A receiver that is cut off starts no value once its
+// batch has run for 3 s, and another node takes over after at least 10 s. A value's TaskID has the form
+// queue/SEGMENT/NUMBER, which "filch explain" does not accept. A minute after its start, a node logs each queue that
+// holds values and has not been opened.
 func (f Func[A, R]) Queue(n *Node, name string, o ...CallOption) (*Queue[A], error) {
 	stored, err := f.d.openQueue(n, name, o)
 	if err != nil {

@@ -17,7 +17,20 @@
 //	n, err := fork.Run(ctx, fib, 30)
 //
 // A spawn that no other core steals costs about a nanosecond, so the recursion needs no cutoff below which it runs
-// serially. See docs/reference/forking.md for a guide.
+// serially.
+//
+// # Rules
+//
+//   - Join each child once, in the call that spawned it. A child that is never joined still runs, but its result or
+//     panic is lost.
+//   - Protect shared memory as between goroutines. A child sees all writes made before Spawn, and its parent sees the
+//     child's writes after Join.
+//   - Wrap blocking operations in Task.Block, and do not spawn or join inside it. Without Block, a blocked task leaves
+//     its core idle for 10 ms.
+//
+// When a child panics, its Join panics too. A child that is not stolen runs on its parent's stack. To avoid Go's fatal
+// stack overflow, a recursion panics with [ErrTooDeep] at 256 MB of stack or half a million nested calls, and the
+// children that have not started are skipped.
 //
 // # Why it is fast
 //

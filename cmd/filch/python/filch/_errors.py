@@ -16,7 +16,17 @@ class WorkerDied(BrokenProcessPool):
 
 
 class MissingStateError(RuntimeError):
-    """Workers lack some state of the program, or filch suspects that they do, so a call's result could be wrong."""
+    """Workers lack some state of the program, or filch suspects that they do, so a call's result could be wrong.
+
+    These are the causes:
+
+    - The script seems to make a setting that workers do not get, or replaces a function of the standard library.
+    - A module's variable has a value that cannot be pickled, or a changed result of a cache cannot be sent.
+    - A worker's import of a module gives another definition than the program's.
+    - A global holds a part of a module's object that workers cannot find, or a call would get a copy of shared storage.
+    - The script has entered its code in another module's registry, as with Sequence.register(Pair).
+    - A new worker cannot continue its predecessor's random numbers, or cannot inherit its variables.
+    """
 
 
 class FilchWarning(RuntimeWarning):

@@ -67,6 +67,32 @@ class Executor(concurrent.futures.Executor):
     The other options are the flags of "filch run" with the same names, and apply to each worker. Results are
     unpickled, so with allow_restricted a restricted node can run code in your program. Workers on other nodes get no
     variable whose name means a token, password or key, unless env names it.
+
+    Without mp_context, workers get the state of the program, as docs/reference/python.md describes. These are the rarer
+    cases:
+
+    - Lazy imports stay lazy, sentinels keep their identity, and views of NumPy arrays stay views. All workers have the
+      same PYTHONHASHSEED.
+    - A global that holds a part of a module's object refers to the worker's own object. A part of an object above 64
+      KiB becomes a copy once the program changes it between calls.
+    - A worker calls a function with an lru_cache itself, and gives the result the contents that the program's had at
+      the first call. That needs a cache of at most 256 mutable results and 16 MiB.
+    - If a definition in a module depends on another module's variable, a worker may run the module again.
+    - A module keeps a worker's own facts about the machine, flags of set-up functions, executors, connections that it
+      creates on demand, and random number generators that the script neither assigns nor seeds.
+    - Workers get the warning filters, the locale, the limits on recursion and digits, the handlers of timer signals,
+      the settings of calendar, csv, decimal, mimetypes, socket and tempfile, and the registrations with copyreg,
+      sqlite3, urllib and ElementTree. They also get the values and new functions that the script assigns in the
+      standard library by name, with setattr or with mock.patch.
+    - A worker that replaces another continues the generators that the initializer has seeded or that globals hold, but
+      starts afresh after max_tasks_per_child calls. random.seed reaches no worker from a notebook, or from a script
+      without a main guard.
+    - The spawned children of a call import the script if it has a main guard, and otherwise get a copy of the worker's
+      globals.
+
+    Calls that share storage with the program have local workers of their own, at most eight or one for each core,
+    whichever is more. The node counts these workers only if need is given. Shared storage in initargs implies
+    keep_workers.
     """
 
     # BatchExecutor changes these.

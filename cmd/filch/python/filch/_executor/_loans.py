@@ -3,6 +3,8 @@
 The lender computes the result, and keeps it in a depot for as long as the borrower has a record of it. The borrower
 imports it from that depot. If that fails, or the lender shuts down, the lender brings the value to the program instead.
 Only the lender computes a lost value again, and compares it with the earlier one.
+
+The lender's terminate_workers discards its values, so a borrower that has no copy yet fails with BrokenProcessPool.
 """
 
 from __future__ import annotations
