@@ -90,6 +90,9 @@
 // libraries make them for every append. Neither can a directory listing, because interpreters list directories when
 // they start.
 //
+// A default ACL takes the place of the umask, but a peer cannot see it. A command therefore conflicts if a new file might have
+// got other permissions at home, or may have been moved between directories with different default ACLs.
+//
 // If a command may not run at home, a default ACL is applied to the permissions that the program requested. That misses
 // a chmod to the mode that the umask gives. The request is unknown if the program first tested for the name or created
 // the directory, and the file then gets only what both the umask and the ACL allow. A peer that copies the whole
@@ -105,6 +108,10 @@
 // start (sandbox/edits.go), and validates a command's premises before it commits the changes (folder/validate.go).
 // After a conflict, the attempt is discarded and the command runs at home. Only one command can create a directory
 // (folder/claims.go), and the home holds a command's locks for as long as the command does (folder/holds.go).
+//
+// A command that is second to create a directory still restarts if it has created the parent itself, has just looked for the
+// name in vain, has used up its queries (sandbox/claims.go), or looks for the other process's files in that directory. On a peer
+// that copies the whole directory it always restarts, unless its command line creates the directory with mkdir -p.
 //
 // An edit to a file that the command has only read is not a conflict, because a long build might then never finish on a
 // peer. Instead, the results are dated before the edit.
@@ -131,6 +138,9 @@
 // files arrive in blocks (sandbox/blocks.go), and the home refers a peer to the nearest other peer that has the file, also
 // from an earlier job (folder/referral.go, homeclient/relay.go). A cold peer hands commands back (sandbox/warming.go), and
 // stops one that only waits if another node is idle (sandbox/stalled.go).
+//
+// A peer takes no extra task to fetch its inputs ahead if the tasks need memory or devices, or while several homes have work. The
+// trial of a cold peer and its fetching in advance need machine mode.
 //
 // The home does not predict how long a cold start takes. That would need the contents of every peer's cache, and a
 // guess at the files of an unknown program. A peer that says "not yet" costs the job a round trip instead.

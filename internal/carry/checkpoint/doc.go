@@ -23,6 +23,8 @@
 //
 // With --idempotent or --cut-off keep, an earlier attempt may still be running. It saves nothing more, but it may finish
 // first. Its results are then rebased onto the installed version, and no attempt begins while they are being committed.
+// They cannot be used if they refer to a version that has been replaced: if the attempt has appended to a checkpoint file without
+// reading it, or has kept the version that it started from under another name.
 //
 // # Complete versions
 //
@@ -33,6 +35,13 @@
 //
 // A second listing shows that nothing but the length of logs has changed while a version was taken, so the command need not be
 // paused.
+//
+// # Limits
+//
+//   - If a program starts slowly and then saves often, its saves may not count for about a minute, or until it deletes an old
+//     save, because the judge has not yet learned the time between two saves.
+//   - Only a node that runs as root can rename a directory of an earlier attempt.
+//   - With replicas, each interruption adds one copy of the checkpoint to the snapshot until the results have been fetched.
 //
 // # Rejected alternatives
 //

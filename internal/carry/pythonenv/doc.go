@@ -11,6 +11,13 @@
 // editable.go follows .pth files, .start files and import finders to the packages that are installed from elsewhere.
 // uv.go and meson.go know the directories of these two tools.
 //
+// # Editable installs
+//
+// Of a directory that an editable install names, the result has the packages and modules that its project declares, with the data
+// files inside these packages. Of a namespace package, or a package that is also the root of its project, it has only the code.
+// If no project declares anything, as with pdm-backend's defaults or a handwritten .pth file, it has the packages and modules in
+// the directory. A line with a relative path is ignored, and so is one that names HOME or a general directory.
+//
 // # What is trusted
 //
 // The caller shares the results with other nodes, and these nodes can often write to the environment, because .venv lies in

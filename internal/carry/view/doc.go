@@ -69,6 +69,9 @@
 //     command that writes into such a directory, because a later attempt to move it could not be observed.
 //   - A signal handler that does not restart system calls can make a copy-up fail with EINTR. So can any call that the
 //     seccomp filter reports, which sets Result.MayHaveBeenInterrupted.
+//   - Rewriting or appending to a file also updates the time of its directory, which it would not do on the home node.
+//   - Directories show their birth times only from Linux 6.6 on, and only until the command writes below them. Otherwise
+//     "uv run" builds an unchanged project again.
 //   - A change to a file with several hard links would not show under its other names, so the command has to run on the
 //     home node.
 //   - If the node runs as an ordinary user, renaming a new hard link onto the file that it was made from fails with
