@@ -266,15 +266,15 @@ differential-nfs: ## FS_SCENARIOS (200) seeds of the differential test on NFSv4,
 
 ## Measure
 
-figures: ## the named measurements of docs/reference/benchmarks.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
+figures: ## the named measurements of docs/reference/benchmarks.md and testbed/benchmarks/README.md, in bin/figures; FIGURES selects some; LUA as for distcc (root, Docker, a quiet machine; two hours)
 	LUA="$(LUA)" testbed/benchmarks/figures.sh $(FIGURES)
 
 bin/_rivals/prepared: testbed/benchmarks/schedulers/prepare
 	testbed/benchmarks/schedulers/prepare bin/_rivals
 
-rivals: build bin/_rivals/prepared ## filch beside Ray, Dask and, if hq is in the PATH, HyperQueue, for RUNS (3) rounds: writes the tables in docs/reference/benchmarks.md, unless ROWS or TOOLS selects some (root, python3-venv, a network, a quiet machine; 22 minutes)
+rivals: build bin/_rivals/prepared ## filch beside Ray, Dask and, if hq is in the PATH, HyperQueue, for RUNS (3) rounds: writes the tables in docs/reference/benchmarks.md and testbed/benchmarks/README.md, unless ROWS or TOOLS selects some (root, python3-venv, a network, a quiet machine; 22 minutes)
 	FILCH=$$PWD/bin/filch VENV=$$PWD/bin/_rivals /usr/bin/python3 -B testbed/benchmarks/schedulers/compare.py \
-		--rounds $(or $(RUNS),3) --rows "$(ROWS)" --tools "$(TOOLS)" --page docs/reference/benchmarks.md
+		--rounds $(or $(RUNS),3) --rows "$(ROWS)" --tools "$(TOOLS)" --page docs/reference/benchmarks.md --details testbed/benchmarks/README.md
 
 compare: ## filch beside xargs, GNU parallel and goroutine pools: writes the comparison in docs/reference/benchmarks.md (some ten minutes)
 	cd testbed/benchmarks/rivals && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../../docs/reference/benchmarks.md -plot ../../../docs/reference/comparison.svg

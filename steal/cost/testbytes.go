@@ -10,6 +10,7 @@ import (
 // This file limits the bytes that a Race spends on tests: probes, trials, and calls that are expected to be late. A link that is
 // known to be too slow for an input gets a small sample instead, and the input only once a sample suggests that the link has
 // recovered. A sample never changes an estimate, because jitter and the burst allowance of a traffic shaper can make it look fast.
+// Samples cannot measure more than about 50 Mbit/s, so on faster links only the budget applies.
 //
 // The budget is a leaky bucket that a single test may overdraw, so an input of any size is tried eventually.
 

@@ -34,6 +34,9 @@
 // it could delay the end. A slower peer gets a spawned call only while many are queued. From 64 nodes on, most tasks
 // reach a node through other nodes, each of which compares the thief only with itself.
 //
+// A job of one task and a call that spawns calls teach nothing. If a home node is slower than its benchmark says and runs
+// all tasks of a job itself, nothing shows that it is slow.
+//
 // # Rejected alternatives
 //
 //   - Comparing the mean run time of each node. A slow node's tasks are older than a fast node's latest tasks, so any

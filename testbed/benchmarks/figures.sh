@@ -1,10 +1,10 @@
 #!/bin/bash
-# Measures the figures of docs/reference/benchmarks.md, one measurement after another.
+# Measures the figures of docs/reference/benchmarks.md and testbed/benchmarks/README.md, one measurement after another.
 #
 #   testbed/benchmarks/figures.sh [NAME...]
 #
 # Each NAME selects one of the measurements below, and the default is all of them. A measurement leaves out long tests that
-# the page does not quote; the Makefile's targets run them. Its output goes to bin/figures/NAME.log. The script prints the
+# these pages do not quote; the Makefile's targets run them. Its output goes to bin/figures/NAME.log. The script prints the
 # share of the CPU time that was in use in the second before each measurement, and the share that the hypervisor took
 # during it. Figures are comparable only if both are close to zero. A measurement fails if its test does, which includes
 # some that miss a goal; its log still has the figures.

@@ -21,7 +21,7 @@ var (
 	flagWarm   = flag.Bool("warm", false, "measure the second job on each cluster")
 )
 
-// allCases lists the cases of docs/reference/benchmarks.md as WORKLOAD:NODESxCORES:LINKS:SETUP.
+// allCases lists the cases of testbed/benchmarks/README.md as WORKLOAD:NODESxCORES:LINKS:SETUP.
 const allCases = `
 	search:9x1:testbed:labels search:32x1:testbed:labels search:32x1:testbed:flat search:32x4:testbed:labels
 	search:32x1:wan:labels search:32x1:wan:flat

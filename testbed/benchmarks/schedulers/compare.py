@@ -1,8 +1,8 @@
 """Measures filch beside Ray, Dask and HyperQueue, and prints the tables. Use it through "make rivals".
 
 In each round, every tool gets new clusters from the script lab, which runs the programs of work.py on them. The tools
-take turns, and each round begins with another tool. The page is rewritten only after a run of all rows with at least
-three rounds. A wrong result or a failed program ends the run.
+take turns, and each round begins with another tool. The pages are rewritten only after a run of all rows with at
+least three rounds. A wrong result or a failed program ends the run.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import subprocess
 import sys
 from typing import Iterator, NamedTuple
 
-from table import TOOL_NAMES, Sample, format_tables, replace_marked
+from table import DETAIL_QUANTITIES, HEADLINE_QUANTITIES, TOOL_NAMES, Sample, format_tables, replace_marked
 
 LAB = pathlib.Path(__file__).resolve().with_name("lab")
 MIN_PUBLISHED_ROUNDS = 3
@@ -116,7 +116,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=MIN_PUBLISHED_ROUNDS)
     parser.add_argument("--rows", default="", help="some of " + ", ".join(group.name for group in GROUPS))
     parser.add_argument("--tools", default="", help="some of " + ", ".join(TOOL_NAMES))
-    parser.add_argument("--page", type=pathlib.Path, required=True, help="the page whose marked tables are replaced")
+    parser.add_argument("--page", type=pathlib.Path, required=True, help="the page for the tables of time and memory")
+    parser.add_argument("--details", type=pathlib.Path, required=True, help="the page for traffic and CPU time")
     options = parser.parse_args()
     group_names = select(options.rows, [group.name for group in GROUPS])
     groups = [group for group in GROUPS if group.name in group_names]
@@ -124,19 +125,22 @@ def main() -> None:
     if "hq" in tools and shutil.which("hq") is None:
         print("HyperQueue is skipped, because hq is not in the PATH.")
         tools.remove("hq")
-    replace_marked(options.page.read_text(), "")  # a page without marks must not waste a whole run
+    for page in options.page, options.details:
+        replace_marked(page.read_text(), "")  # a page without marks must not waste a whole run
 
     samples: list[Sample] = []
     for number in range(options.rounds):
         print(f"Round {number + 1} of {options.rounds}", flush=True)
         samples += run_round(tools, groups)
         tools = tools[1:] + tools[:1]
-    text = describe_run(options.rounds, tools) + "\n\n" + format_tables(samples)
-    print("\n" + text + "\n")
+    headline = describe_run(options.rounds, tools) + "\n\n" + format_tables(samples, HEADLINE_QUANTITIES)
+    details = format_tables(samples, DETAIL_QUANTITIES)
+    print(f"\n{headline}\n\n{details}\n")
     if options.rows or options.tools or options.rounds < MIN_PUBLISHED_ROUNDS:
-        print(f"{options.page} is unchanged, because it needs all rows and tools and {MIN_PUBLISHED_ROUNDS} rounds.")
+        print(f"The pages are unchanged, because they need all rows and tools and {MIN_PUBLISHED_ROUNDS} rounds.")
     else:
-        options.page.write_text(replace_marked(options.page.read_text(), text))
+        for page, text in (options.page, headline), (options.details, details):
+            page.write_text(replace_marked(page.read_text(), text))
 
 
 if __name__ == "__main__":

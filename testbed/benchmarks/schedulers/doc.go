@@ -1,5 +1,5 @@
 // Package schedulers compares filch with Ray, Dask and HyperQueue (make rivals). Its only Go code runs the test of its
-// tables. docs/reference/benchmarks.md describes the method.
+// tables. testbed/benchmarks/README.md describes the method.
 //
 //   - prepare installs the pinned rivals, and removes the requests that Ray would send to other hosts.
 //   - lab starts one tool in network namespaces that have no route out. Never start Ray in another way.

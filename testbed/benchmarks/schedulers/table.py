@@ -1,4 +1,4 @@
-"""The tables that "make rivals" writes into the page of benchmarks."""
+"""The tables that "make rivals" writes into the page of benchmarks and into the README of testbed/benchmarks."""
 
 from __future__ import annotations
 
@@ -46,6 +46,16 @@ ROW_TITLES = {
 
 ROWS_WITH_DATA = [row for row in ROW_TITLES if row.startswith(("sklearn", "argument", "pipelines", "tree"))]
 
+# The heading, the decimals and the rows of each quantity's table.
+TABLES = {
+    "seconds": ("Time, in seconds", 3, ROW_TITLES),
+    "memory": ("Idle memory, in MB", 0, ROW_TITLES),
+    "traffic": ("Traffic on the program's link, in MB", 1, ROWS_WITH_DATA),
+    "cpu": ("CPU time of all nodes and the program, in seconds", 2, ROW_TITLES),
+}
+HEADLINE_QUANTITIES = "seconds", "memory"
+DETAIL_QUANTITIES = "traffic", "cpu"
+
 
 class Sample(NamedTuple):
     """One round's figure for a quantity, which is "seconds", "cpu", "traffic" or "memory"."""
@@ -90,13 +100,8 @@ def format_table(samples: list[Sample], quantity: str, heading: str, decimals: i
     return "\n".join([header, "|---" * len(lines[0]) + "|", *body])
 
 
-def format_tables(samples: list[Sample]) -> str:
-    tables = [
-        format_table(samples, "seconds", "Time, in seconds", 3, ROW_TITLES),
-        format_table(samples, "traffic", "Traffic on the program's link, in MB", 1, ROWS_WITH_DATA),
-        format_table(samples, "memory", "Idle memory, in MB", 0, ROW_TITLES),
-        format_table(samples, "cpu", "CPU time of all nodes and the program, in seconds", 2, ROW_TITLES),
-    ]
+def format_tables(samples: list[Sample], quantities: Iterable[str] = TABLES) -> str:
+    tables = [format_table(samples, quantity, *TABLES[quantity]) for quantity in quantities]
     return "\n\n".join(filter(None, tables))
 
 

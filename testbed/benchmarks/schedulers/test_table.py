@@ -3,7 +3,8 @@
 import pathlib
 import unittest
 
-from table import BEGIN_MARK, END_MARK, Sample, format_tables, replace_marked
+from table import BEGIN_MARK, DETAIL_QUANTITIES, END_MARK, HEADLINE_QUANTITIES, TABLES
+from table import Sample, format_tables, replace_marked
 
 
 class Tables(unittest.TestCase):
@@ -29,6 +30,12 @@ class Tables(unittest.TestCase):
             "| A tree sum of 16 arrays of 10 MB | 0.0 [0.0..0.0] |",
         ])
 
+    def test_each_table_is_on_one_page(self) -> None:
+        self.assertCountEqual(HEADLINE_QUANTITIES + DETAIL_QUANTITIES, TABLES)
+        samples = [Sample("filch", "tree", "seconds", 1), Sample("filch", "tree", "cpu", 2)]
+        self.assertNotIn("CPU time", format_tables(samples, HEADLINE_QUANTITIES))
+        self.assertIn("CPU time", format_tables(samples, DETAIL_QUANTITIES))
+
     def test_only_the_marked_text_is_replaced(self) -> None:
         page = f"before\n{BEGIN_MARK}\nold\n{END_MARK}\nafter\n"
         self.assertEqual(replace_marked(page, "new"), f"before\n{BEGIN_MARK}\n\nnew\n\n{END_MARK}\nafter\n")
@@ -38,9 +45,10 @@ class Tables(unittest.TestCase):
             with self.assertRaises(ValueError):
                 replace_marked(page, "new")
 
-    def test_the_real_page_has_its_marks(self) -> None:
+    def test_the_real_pages_have_their_marks(self) -> None:
         root = pathlib.Path(__file__).resolve().parents[3]
-        replace_marked((root / "docs/reference/benchmarks.md").read_text(), "")
+        for page in "docs/reference/benchmarks.md", "testbed/benchmarks/README.md":
+            replace_marked((root / page).read_text(), "")
 
 
 if __name__ == "__main__":
