@@ -28,21 +28,26 @@ var rootVerbSections = []helpSection{
 
 // runFlagSections groups the flags for "filch help run", which shows only the first group unless it has --all.
 var runFlagSections = []helpSection{
-	{"Common flags", []string{"carry", "jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries", "cores", "mem", "need", "on", "allow-read"}},
-	{"Inputs", []string{"arg-file", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
+	{"Common flags", []string{"carry", "jobs", "keep-order", "dry-run", "detach", "bar", "timeout", "retries", "cores", "mem", "need", "on"}},
+	{"Inputs", []string{"arg-file", "null", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
 	{"Several inputs per command", []string{"max-args", "max-replace-args", "max-lines", "fill", "fill-words", "xargs", "max-chars"}},
 	{"Splitting a stream into blocks", []string{"pipe", "pipe-part", "block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard", "round-robin", "cat", "fifo", "tee"}},
 	{"Building and starting the command", []string{"quote", "replace", "plus", "rpl", "template", "interactive", "tty"}},
 	{"Output", []string{
-		"line-buffer", "latest-line", "ungroup", "tagstring", "show-command", "verbose", "results", "files", "output", "color", "color-failed", "eta", "progress", "quiet", "tmpdir",
+		"tag", "line-buffer", "latest-line", "ungroup", "tagstring", "show-command", "verbose", "results", "files", "output", "color", "color-failed", "eta", "progress", "quiet", "tmpdir",
 	}},
 	{"Semaphores, which limit commands across runs", []string{"semaphore", "semaphore-name", "semaphore-timeout", "fg", "wait"}},
 	{"Failures and resuming", []string{"halt", "term-seq", "joblog", "resume", "resume-failed", "retry-failed"}},
 	{"Resources and scheduling", []string{"pin", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
 	{`Using other machines (see "filch add")`, []string{
-		"send", "fetch", "checkpoint", "allow-write", "allow-state", "node-dir", "local", "anywhere", "each", "env", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
+		"send", "fetch", "checkpoint", "allow-read", "allow-write", "allow-state", "node-dir", "local", "anywhere", "each", "env", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
 		"join-file", "join", "idempotent", "private", "allow-restricted", "cut-off", "lost-after", "crash-limit", "socket", "data-dir",
 	}},
+}
+
+// submitFlagSections names the flags that "filch help submit" lists before the others.
+var submitFlagSections = []helpSection{
+	{"Common flags", []string{"name", "carry", "home", "copies", "file", "dry-run", "timeout", "retries", "cores", "mem", "need", "on"}},
 }
 
 // groupIntoSections distributes names among the sections in parts and omits empty sections. Names that belong to no
@@ -84,8 +89,11 @@ func flagSections(c *cobra.Command) []helpSection {
 			names = append(names, f.Name)
 		}
 	})
-	if c.CommandPath() == "filch run" {
+	switch c.CommandPath() {
+	case "filch run":
 		return groupIntoSections(runFlagSections, "Other flags", names)
+	case "filch submit":
+		return groupIntoSections(submitFlagSections, "Other flags", names)
 	}
 	return groupIntoSections(nil, "Flags", names)
 }

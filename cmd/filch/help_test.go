@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -70,6 +71,24 @@ func TestHelpBeginsWithTheCommonCase(t *testing.T) {
 	}
 	if help, _, _ := inProcess(t, "help", "run", "--all"); !strings.Contains(help, "--recstart") {
 		t.Error("filch help run --all omits --recstart")
+	}
+}
+
+// TestCommonFlagsComeFirst checks that the verbs with many flags list about ten of them before the others.
+func TestCommonFlagsComeFirst(t *testing.T) {
+	t.Parallel()
+	const fewest, most = 8, 12
+	listedFlag := regexp.MustCompile(`(?m)^  (?:-., |    )--`)
+	for _, args := range [][]string{{"help", "submit"}, {"submit", "--help"}, {"help", "run", "--all"}} {
+		help, _, _ := inProcess(t, args...)
+		_, flags, _ := strings.Cut(help, "\nCommon flags:\n")
+		common, others, _ := strings.Cut(flags, "\n\n")
+		if n := len(listedFlag.FindAllString(common, -1)); n < fewest || n > most {
+			t.Errorf("filch %q lists %d common flags, want %d to %d", args, n, fewest, most)
+		}
+		if !strings.Contains(common, "  --carry ") || !strings.Contains(others, "  --crash-limit ") {
+			t.Errorf("filch %q does not list --carry among the common flags and --crash-limit after them", args)
+		}
 	}
 }
 

@@ -36,8 +36,8 @@ func printHelp(c *cobra.Command, _ []string) {
 }
 
 // helpText returns the help of c, wrapped to width columns. Examples and other indented paragraphs are not wrapped, so
-// that their commands can be copied and their tables stay aligned. If c has several sections of flags, only the first is
-// listed, unless showsAll is set.
+// that their commands can be copied and their tables stay aligned. "filch run" has so many flags that only the common ones
+// are listed, unless showsAll is set.
 func helpText(c *cobra.Command, width int, showsAll bool) string {
 	p := helpPage{width: width}
 	if c.Long != "" {
@@ -61,7 +61,7 @@ func helpText(c *cobra.Command, width int, showsAll bool) string {
 		return "  " + name, sub.Short
 	})
 	sections := flagSections(c)
-	isAbridged := !showsAll && len(sections) > 1
+	isAbridged := !showsAll && c.CommandPath() == "filch run"
 	if isAbridged {
 		sections = sections[:1]
 	}
