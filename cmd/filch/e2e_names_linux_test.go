@@ -153,7 +153,7 @@ func TestOnlyAMemberIsExpelled(t *testing.T) {
 	laptop.expectOutput(t, []string{"expel", key, id}, 0, "was locked out before")
 }
 
-// TestTheRecipeForALostLaptop runs the commands of docs/reference/trust.md when only the list remembers the laptop.
+// TestTheRecipeForALostLaptop runs the commands of docs/reference/security.md when only the list remembers the laptop.
 func TestTheRecipeForALostLaptop(t *testing.T) {
 	t.Parallel()
 	reader := newManualReader(t)
@@ -171,7 +171,7 @@ func TestTheRecipeForALostLaptop(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	blocks := codeBlocks(t, "docs/reference/trust.md")
+	blocks := codeBlocks(t, "docs/reference/security.md")
 	at := slices.IndexFunc(blocks, func(block []string) bool { return strings.Contains(block[2], "filch expel laptop") })
 	if at < 0 {
 		t.Fatal("the page has no recipe that expels the laptop")

@@ -6,6 +6,10 @@
 // whether the machine is refused, is already a member, or needs a binary, and which one. The functions are pure; the
 // caller manages the connections.
 //
+// A machine without a service manager gets a background process, and is refused if logind would kill that process at
+// logout. "filch remove" deletes the account "filch", turns lingering off and deletes empty directories, each only if
+// "filch add" made it. The user's own lines in filch.toml stay.
+//
 // Three designs were rejected. A separate ssh session for each step would ask for passwords again, or depend on
 // connection sharing. Piping the script into "sh" does not work everywhere, because shells read ahead of the line that
 // they execute and would swallow the binary that follows. The script is therefore read by its length first (see

@@ -6,6 +6,9 @@
 // longer than most workloads. [Measure] then runs the workload in the first node's container, while the host applies
 // the scheduled faults.
 //
+// Ctrl-C stops the workload and brings the user's cluster back. After a second Ctrl-C, or if filch is killed, the trial
+// continues until the next experiment or "filch testbed down". A second experiment takes the testbed over.
+//
 // Traffic is counted by the router, and steals are classified by the racks that the nodes are really in. The figures
 // therefore do not depend on what the nodes believe about their distances.
 package experiment
