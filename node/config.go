@@ -106,6 +106,7 @@ type Config struct {
 	Groups []string
 	// Functions maps names to untyped functions that tasks may call on this node. A function must have the same name on
 	// all nodes. Node.Register can add more later. Functions created with Define need not be listed.
+	// Restricted members cannot call untyped functions on trusted members, because [OpenToRestricted] needs Define.
 	Functions map[string]Function
 	// EncodeAlways makes the node encode and decode the arguments and results of typed functions even for calls that
 	// stay on the node. Use it in tests to find values that could not be sent to another node. It also makes a call

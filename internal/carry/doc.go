@@ -93,10 +93,10 @@
 // A default ACL takes the place of the umask, but a peer cannot see it. A command therefore conflicts if a new file might have
 // got other permissions at home, or may have been moved between directories with different default ACLs.
 //
-// If a command may not run at home, a default ACL is applied to the permissions that the program requested. That misses
-// a chmod to the mode that the umask gives. The request is unknown if the program first tested for the name or created
-// the directory, and the file then gets only what both the umask and the ACL allow. A peer that copies the whole
-// directory does not notice that a new file was moved.
+// If such a command may not run at home, it fails, because the conflict would recur on every peer. Its files are still
+// rescued (folder/apply.go), with guessed permissions: the default ACL is applied to those that the program requested. The
+// request is unknown if the program first tested for the name or created the directory, and the file then gets only what
+// both the umask and the ACL allow.
 //
 // The results of an attempt that is retried (--retries) are discarded. Otherwise its partial files would replace good
 // ones, and the next attempt, on any node, would read the output of the failed one.

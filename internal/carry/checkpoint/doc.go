@@ -40,6 +40,7 @@
 //
 //   - If a program starts slowly and then saves often, its saves may not count for about a minute, or until it deletes an old
 //     save, because the judge has not yet learned the time between two saves.
+//   - A file that has not changed is not sent again, but a file that has grown is sent whole.
 //   - Only a node that runs as root can rename a directory of an earlier attempt.
 //   - With replicas, each interruption adds one copy of the checkpoint to the snapshot until the results have been fetched.
 //
