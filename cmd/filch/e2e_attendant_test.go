@@ -139,6 +139,15 @@ func TestAnAttendantGivesEachCommandItsOwnEnvironment(t *testing.T) {
 		t.Errorf("commands that ran in turn had %d attendants", n)
 	}
 
+	steady.Needs(t, steady.Program("bash"), steady.Program("dash"))
+	for _, sh := range []string{"bash", "dash", "bash"} { // the attendant outlives the shell that has started it
+		c := client("n1", "")
+		c.Args, c.Path = []string{"env", sh, "-c", `"$0" exec --on n1 'echo ${BASH_VERSION:+ba}sh'; true`, c.Path}, "/usr/bin/env"
+		if out, errs, _ := finish(t, c); (out == "bash\n") != (sh == "bash") {
+			t.Errorf("a command line from %s has printed %q: %s", sh, out, errs)
+		}
+	}
+
 	var out strings.Builder
 	waiting := client("n0", `touch begun; read line; echo "$A"`, "A=first")
 	waiting.Stdout = &out

@@ -23,11 +23,9 @@ var errOtherEnvironment = errors.New("the attendant is running commands with ano
 
 // acquire adopts a client's environment, and returns the runner for its command. The caller calls release.
 func (e *attendantEnvironment) acquire(variables []string) (*proc.Runner, error) {
-	// A shell sets this variable to the path of each program that it starts.
-	variables = slices.DeleteFunc(slices.Clone(variables), func(kv string) bool { return strings.HasPrefix(kv, "_=") })
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.runner == nil || !slices.Equal(e.variables, variables) {
+	if e.runner == nil || !slices.EqualFunc(e.variables, variables, isSameVariable) {
 		if e.numClients > 0 {
 			return nil, errOtherEnvironment
 		}
@@ -37,6 +35,12 @@ func (e *attendantEnvironment) acquire(variables []string) (*proc.Runner, error)
 	}
 	e.numClients++
 	return e.runner, nil
+}
+
+// isSameVariable compares two entries of environments. It ignores the value of "_", which a shell sets to the path of each
+// program that it starts.
+func isSameVariable(a, b string) bool {
+	return a == b || strings.HasPrefix(a, "_=") && strings.HasPrefix(b, "_=")
 }
 
 // adopt replaces the environment of this process, and the runner. The caller holds mu.

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -178,7 +179,7 @@ func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) 
 // chooseShell returns the shell that runs the commands.
 func (p *runPlan) chooseShell() (*shell.Shell, error) {
 	if p.options.semaphore.inheritedShell == nil {
-		return shell.Choose(p.dir)
+		return shell.ChooseFor(cmp.Or(p.options.job.Files.CallerPID, os.Getppid()), p.dir)
 	}
 	sh := shell.New(p.options.semaphore.inheritedShell, os.Getenv)
 	sh.Dir = p.dir

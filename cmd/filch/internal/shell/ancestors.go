@@ -66,14 +66,14 @@ func ancestorsFromPS(pid int) iter.Seq[ancestor] {
 	}
 }
 
-// ancestors returns the ancestors of this process, starting with its parent. It reads /proc, or runs ps(1) on systems
-// without /proc.
-func ancestors() iter.Seq[ancestor] {
+// ancestors returns the process with the ID first, and its ancestors. It reads /proc, or runs ps(1) on systems without
+// /proc.
+func ancestors(first int) iter.Seq[ancestor] {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
-		return ancestorsFromPS(os.Getppid())
+		return ancestorsFromPS(first)
 	}
 	return func(yield func(ancestor) bool) {
-		pid := os.Getppid()
+		pid := first
 		for range maxAncestors {
 			dir := "/proc/" + strconv.Itoa(pid)
 			line, err := os.ReadFile(dir + "/cmdline")

@@ -47,8 +47,11 @@ const (
 // Choose returns the shell that GNU parallel would use, so that a command means the same as where it was typed. That
 // is the shell in $PARALLEL_SHELL, or else the nearest shell among the ancestors of this process, or else $SHELL, or
 // else sh. Commands run in dir, or in the current directory if dir is empty.
-func Choose(dir string) (*Shell, error) {
-	s, err := chooseShellFrom(os.Getenv, ancestors())
+func Choose(dir string) (*Shell, error) { return ChooseFor(os.Getppid(), dir) }
+
+// ChooseFor is like Choose, but begins its search for a shell at the process with the ID caller.
+func ChooseFor(caller int, dir string) (*Shell, error) {
+	s, err := chooseShellFrom(os.Getenv, ancestors(caller))
 	if s != nil {
 		s.Dir = dir
 	}

@@ -19,7 +19,7 @@ func TestCallers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for about, all := range map[string]func(func(ancestor) bool){"ps": ancestorsFromPS(os.Getpid()), "system": ancestors()} {
+	for about, all := range map[string]func(func(ancestor) bool){"ps": ancestorsFromPS(os.Getpid()), "system": ancestors(os.Getppid())} {
 		n := 0
 		for c := range all {
 			if n++; about == "ps" && n == 1 && !strings.Contains(c.args[0], filepath.Base(own)) {
