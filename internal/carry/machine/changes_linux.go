@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -18,15 +19,16 @@ import (
 
 // A watcher uses inotify to find out which directories have changed. It is guarded by Machine.mu.
 type watcher struct {
-	inotifyFD   int                     // the inotify descriptor, or -1 if inotify is unavailable
-	targets     map[int32][]watchTarget // the watched directories and files, by inotify watch descriptor
-	maxWatches  int                     // limits numWatches
-	quiet       quietFiles
-	buffer      []byte
-	stale       map[*dirState]bool // directories with names that may have changed
-	polledDirs  map[*dirState]bool // directories with entries that inotify does not watch, and that are polled
-	mounts      mountTable
-	newlyLinked map[inode]bool // files with a new hard link; entries for their other names may be stale
+	inotifyFD    int                     // the inotify descriptor, or -1 if inotify is unavailable
+	targets      map[int32][]watchTarget // the watched directories and files, by inotify watch descriptor
+	maxWatches   int                     // limits numWatches
+	quiet        quietFiles
+	buffer       []byte
+	stale        map[*dirState]bool // directories with names that may have changed
+	polledDirs   map[*dirState]bool // directories with entries that inotify does not watch, and that are polled
+	mounts       mountTable
+	newlyLinked  map[inode]bool // files with a new hard link; entries for their other names may be stale
+	eventsLostAt int64          // when the queue of events last overflowed, in nanoseconds since 1970
 
 	firstSeq, lastSeq uint64 // the initial sequence number for changes, and that of the latest change
 }
@@ -192,14 +194,15 @@ const ownEntryName = "."
 // handleEvent marks the names that an inotify event affects as stale.
 func (m *Machine) handleEvent(id int32, mask uint32, name string) {
 	if mask&unix.IN_Q_OVERFLOW != 0 { // events were lost
+		m.eventsLostAt = time.Now().UnixNano()
 		m.markTreeStale("/")
 	}
 	for _, k := range m.targets[id] {
 		if mask&unix.IN_CLOSE_WRITE != 0 {
 			k.dir.noteClosedByWriter(name)
 		}
-		if mask&(unix.IN_DELETE|unix.IN_MOVED_FROM) != 0 && k.name == "" {
-			k.dir.removals.add(name)
+		if mask&(unix.IN_DELETE|unix.IN_MOVED_FROM) != 0 || mask == unix.IN_MOVED_TO|unix.IN_ISDIR {
+			k.dir.removals.note(k.name, name)
 		}
 		switch {
 		case k.name != "":

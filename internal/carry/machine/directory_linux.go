@@ -34,7 +34,7 @@ type dirState struct {
 	cachedFiles   map[string]bool   // files that members have cached; true if closed by a writer since the last check
 	checksByName  map[string]int    // the cached files that are not quiet, with the checks since their last event
 	formerlyEmpty map[string]uint64 // files that were empty, with the sequence number of the change that filled them
-	removals      *removals         // nil unless the directory may not be listed
+	removals      removals
 }
 
 // maxLookups bounds the directories that members can request, and the names that they can look up in unlisted
@@ -59,7 +59,9 @@ func (m *Machine) List(dir string) (tree.Folder, error) {
 	if names := m.staleNamesOf(f); !f.loaded || len(names) > 0 {
 		err = m.update(f, names, "")
 	}
-	return f.listing, err
+	listing := f.listing
+	listing.NoRemovalSince = m.noRemovalSince(dir)
+	return listing, err
 }
 
 // Look returns the entry for a path in a directory that may not be listed. The error wraps fs.ErrNotExist if the path
@@ -151,8 +153,8 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 	f.listing, f.loaded = now, true
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if now.Partial && f.removals == nil {
-		f.removals = &removals{byName: make(map[string]int64)}
+	if now.Partial && f.removals.byName == nil {
+		f.removals.byName = make(map[string]int64)
 	}
 	if !known {
 		f.namesSinceSeq = m.lastSeq
@@ -352,6 +354,9 @@ func (d *dirReader) entry(name string) (e tree.Entry, ok bool) {
 	if what != 0 {
 		d.machine.mu.Lock()
 		isNew := d.machine.watch(d.state, name, procFDPath(d.fd)+"/"+name, what)
+		if isNew && kind == tree.TypeFolder {
+			d.state.removals.note(name, "") // earlier removals are unknown
+		}
 		d.machine.mu.Unlock()
 		if isNew && unix.Fstatat(d.fd, name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
 			return e, false

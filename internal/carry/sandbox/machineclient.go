@@ -145,6 +145,7 @@ func (o *machineClient) dirToLocalTime(f tree.Folder) tree.Folder {
 		return f
 	}
 	f.Own, f.Entries = o.toLocalTime(f.Own), slices.Clone(f.Entries)
+	f.NoRemovalSince = 0 // it is useful only together with birth times, which stay by the home's clock
 	for i := range f.Entries {
 		f.Entries[i] = o.toLocalTime(f.Entries[i])
 	}

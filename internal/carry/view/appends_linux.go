@@ -154,9 +154,13 @@ func descriptorPath(n *seccompNotification, arg int) string {
 // openRootOf opens the root directory of a thread that waits in an intercepted system call. The caller closes the
 // descriptor.
 func openRootOf(n *seccompNotification) (int, error) {
-	root, err := unix.Open("/proc/"+strconv.Itoa(int(n.thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
+	root, err := openRootOfThread(n.thread)
 	n.noteFailure(err)
 	return root, err
+}
+
+func openRootOfThread(thread uint32) (int, error) {
+	return unix.Open("/proc/"+strconv.Itoa(int(thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
 }
 
 // resolveInRoot resolves the symbolic links in a path as a process would that has the descriptor root as its root

@@ -167,6 +167,13 @@ func (r *runningCommand) examine(name string) (isTaken bool) {
 	return verdict.IsTaken
 }
 
+// hasReserved reports whether the home node has created a directory on behalf of the command.
+func (t *claimTracker) hasReserved(dir string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Contains(t.held, dir)
+}
+
 func (t *claimTracker) noteVerdict(dir string, verdict Verdict) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -109,9 +109,12 @@ func (r *leftoverReaper) busyProcessName(all []process) (name string) {
 	return name
 }
 
+// killAll stops all processes before it kills any. Otherwise a shell could run its next command when its child dies.
 func killAll(all []process) {
-	for _, p := range all {
-		_ = unix.Kill(p.pid, unix.SIGKILL)
+	for _, signal := range []unix.Signal{unix.SIGSTOP, unix.SIGKILL} {
+		for _, p := range all {
+			_ = unix.Kill(p.pid, signal)
+		}
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/filchsched/filch/internal/carry/view/files"
 )
 
@@ -98,11 +100,32 @@ func (w writeWatcher) MayUseOutdated(thread uint32, path string) bool {
 }
 
 // HasOwnVersion implements files.Watcher.
-func (w writeWatcher) HasOwnVersion(m *files.Moment, path string, isNew bool) bool {
+func (w writeWatcher) HasOwnVersion(m *files.Moment, path string) bool {
 	one := w.commandWith(m)
-	if one == nil {
-		return false
+	return one != nil && (one.hasOwnFile(path) || one.isOwnLock(path) || one.creations.claims.hasReserved(path))
+}
+
+// ForgetMisses implements files.Watcher.
+func (w writeWatcher) ForgetMisses(thread uint32, paths []string) (obstacle string) {
+	if len(paths) == 0 {
+		return ""
 	}
-	info, err := os.Lstat(filepath.Join(one.appends.upperDir, path))
-	return err == nil && (isNew || !info.IsDir()) || one.isOwnLock(path)
+	one := w.uniqueCommandOf(thread)
+	if one == nil {
+		return paths[0]
+	}
+	for _, at := range paths {
+		if _, err := os.Lstat(filepath.Join(one.appends.upperDir, at)); err == nil {
+			return at // the overlay does not look below a directory that the command has created
+		}
+	}
+	root, err := openRootOfThread(thread)
+	if err != nil {
+		return paths[0]
+	}
+	defer unix.Close(root)
+	if w.holder.ForgetNames(root) != nil {
+		return paths[0]
+	}
+	return ""
 }

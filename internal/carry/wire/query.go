@@ -175,11 +175,19 @@ func (s *QueryReply) Code(c *pack.Coder) {
 }
 
 func codeDir(c *pack.Coder, f *tree.Folder) {
-	extra := c.Open(4)
+	later := 0
+	if f.NoRemovalSince != 0 {
+		later = 1
+	}
+	extra := c.OpenLater(4, later)
 	pack.List(c, &f.Entries, maxListLen, minEntrySize, codeTreeEntry)
 	codeTreeEntry(c, &f.Own)
 	c.Bool(&f.Partial)
 	c.Bool(&f.Missing)
+	if extra > 0 {
+		c.I64(&f.NoRemovalSince)
+		extra--
+	}
 	c.Close(extra)
 }
 

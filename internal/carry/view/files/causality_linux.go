@@ -14,7 +14,7 @@ import (
 
 // This file keeps a command from seeing an effect without its cause. A directory is listed at its first access, so it may
 // show a marker such as "ready" that was created after the command had started, while the command's other directories
-// still have the data from before. Such a path is "ahead" of the command. From the moment at which the command accesses it,
+// still have the data from before. Such a listing is "ahead" of the command. Once the command sees a later change in it,
 // everything that had changed by the time of its listing is outdated for that command, as after Moment.Recheck. What the
 // command has read earlier does not matter, because it could have read the same on the home node.
 //
@@ -35,6 +35,12 @@ type laterState struct {
 	done   chan struct{} // closed when the other fields are set
 	moment *tree.Moment
 	err    error
+}
+
+// An answerAhead is an answer of the home node that may show a command a change from after its start.
+type answerAhead struct {
+	tree.LateAnswer
+	state *laterState // nil beyond maxStatesAhead
 }
 
 // requestState asks the home node for its changes in the background.
@@ -80,60 +86,103 @@ func (m *Moment) noteAhead(answers []tree.LateAnswer, state *laterState) *laterS
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, answer := range answers {
-		isAhead := tree.MayBeAfter(answer.ChangedAt, m.knownUntil-int64(timestampLag))
-		if _, isNoted := o.ahead[m][answer.Subject]; isNoted || !isAhead || home.MayStayOutdated(answer.Path) {
+		if o.ahead[m][answer.Subject] != nil || !m.mayPredate(answer.ChangedAt) || home.MayStayOutdated(answer.Path) {
 			continue
+		}
+		ahead := &answerAhead{LateAnswer: answer}
+		if len(o.ahead[m]) < maxStatesAhead {
+			if state == nil {
+				state = m.server.requestState()
+			}
+			ahead.state = state
 		}
 		if o.ahead[m] == nil {
-			o.ahead[m] = make(map[tree.Subject]*laterState)
+			o.ahead[m] = make(map[tree.Subject]*answerAhead)
 		}
+		o.ahead[m][answer.Subject] = ahead
+		o.uncached[answer.Subject]++
 		o.isInUse.Store(true)
-		if len(o.ahead[m]) >= maxStatesAhead {
-			o.ahead[m][answer.Subject] = nil
-			continue
-		}
-		if state == nil {
-			state = m.server.requestState()
-		}
-		o.ahead[m][answer.Subject] = state
 	}
 	return state
+}
+
+// mayPredate reports whether the Moment may be older than a change with the given timestamp.
+func (m *Moment) mayPredate(changedAt int64) bool {
+	return tree.MayBeAfter(changedAt, m.knownUntil-int64(timestampLag))
 }
 
 // listingOf returns the Subject for the entries of a directory.
 func listingOf(dir string) tree.Subject { return tree.Subject{Path: dir, IsListing: true} }
 
-// isAhead reports whether a listing or a name is ahead of any command.
-func (o *outdatedPaths) isAhead(at tree.Subject) bool {
+// isUncached reports whether the kernel must not cache a name, or anything from a listing.
+func (o *outdatedPaths) isUncached(at tree.Subject) bool {
 	if !o.isInUse.Load() {
 		return false
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, paths := range o.ahead {
-		if _, ok := paths[at]; ok {
-			return true
-		}
-	}
-	return false
+	return o.uncached[at] > 0
 }
 
-// noteAccess is called before a thread uses a listing or a name. If that is ahead of the thread's command, it marks what is
-// outdated for the command. It returns the status for the request.
-func (s *Server) noteAccess(c caller, at tree.Subject) fuse.Status {
-	w := s.watcher.Load()
-	if w == nil || !s.outdated.isAhead(at) {
+// releaseUncached drops one of the reasons for which a Subject is not cached. The caller holds o.mu.
+func (o *outdatedPaths) releaseUncached(at tree.Subject) {
+	o.uncached[at]--
+	if o.uncached[at] == 0 {
+		delete(o.uncached, at)
+	}
+}
+
+// noteLookup is like noteAccess for a lookup in a directory. n is its result, or nil for a missing name.
+func (s *Server) noteLookup(c caller, dir, at string, n *tree.Node) fuse.Status {
+	changeShown := func(answer *tree.LateAnswer) int64 {
+		switch {
+		case n != nil:
+			return answer.ChangeShownBy(n.Entry)
+		case c.currentPathSyscall().writesWhetherOrNotItExists():
+			return 0
+		}
+		return answer.ChangeShownBy(nil)
+	}
+	if status := s.noteAccess(c, listingOf(dir), changeShown); status != fuse.OK {
+		return status
+	}
+	return s.noteAccess(c, tree.Subject{Path: at}, changeShown)
+}
+
+// noteListing is like noteAccess for reading a directory.
+func (s *Server) noteListing(c caller, dir string) fuse.Status {
+	return s.noteAccess(c, listingOf(dir), func(answer *tree.LateAnswer) int64 { return answer.ChangedAt })
+}
+
+// noteAccess is called before a thread uses a listing or a name. If that shows the thread a change from after the start of its
+// command, it marks what is outdated for the command. It returns the status for the request.
+func (s *Server) noteAccess(c caller, at tree.Subject, changeShown func(*tree.LateAnswer) int64) fuse.Status {
+	w, o := s.watcher.Load(), &s.outdated
+	if w == nil || !o.isUncached(at) {
 		return fuse.OK
 	}
 	m := (*w).MomentOf(c.threadID)
-	if m == nil {
+	o.mu.Lock()
+	ahead := o.ahead[m][at]
+	if ahead == nil {
+		o.mu.Unlock()
+		return fuse.OK
+	}
+	o.uncached[at]++ // another thread may catch up first, and must not invalidate names behind this thread's lock
+	o.mu.Unlock()
+	defer func() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.releaseUncached(at)
+	}()
+	if !m.mayPredate(changeShown(&ahead.LateAnswer)) {
 		return fuse.OK
 	}
 	caughtUp := make(chan struct{})
 	var err error
 	s.goroutines.Go(func() {
 		defer close(caughtUp)
-		err = m.catchUp(s.ctx, *w, at)
+		err = m.catchUp(s.ctx, *w, c.threadID, at)
 	})
 	if killed := c.wait(caughtUp); killed != nil {
 		return s.reportFailure(c, at.Path, killed)
@@ -144,18 +193,19 @@ func (s *Server) noteAccess(c caller, at tree.Subject) fuse.Status {
 	return fuse.OK
 }
 
-// catchUp marks the paths that had changed when the home node answered for a path, if that is ahead of the command. It
-// returns ErrOutdated if the command's use of one of them could not be noticed.
-func (m *Moment) catchUp(ctx context.Context, w Watcher, at tree.Subject) error {
+// catchUp marks the paths that had changed when the home node answered for a Subject, if that is still ahead of the command.
+// thread is the one that is waiting.
+func (m *Moment) catchUp(ctx context.Context, w Watcher, thread uint32, at tree.Subject) error {
 	m.catchUpMu.Lock()
 	defer m.catchUpMu.Unlock()
 	s, o := m.server, &m.server.outdated
 	o.mu.Lock()
-	state, isAhead := o.ahead[m][at]
+	ahead := o.ahead[m][at]
 	o.mu.Unlock()
-	if !isAhead {
+	if ahead == nil {
 		return nil
 	}
+	state := ahead.state
 	if state == nil || state.wait(ctx) != nil { // the home node may have been away only for a while
 		state = s.requestState()
 	}
@@ -165,27 +215,48 @@ func (m *Moment) catchUp(ctx context.Context, w Watcher, at tree.Subject) error 
 	s.mu.Lock()
 	differences := s.tree.Outdated(m.treeMoment, state.moment)
 	s.mu.Unlock()
+	if err := m.markCauses(w, thread, at, differences); err != nil {
+		return err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !m.hasEnded {
+		delete(o.ahead[m], at)
+		o.releaseUncached(at)
+	}
+	return nil
+}
+
+// markCauses marks the changes that may have preceded what a thread sees of a Subject. It returns ErrOutdated if the command's
+// use of one of them could not be noticed.
+func (m *Moment) markCauses(w Watcher, thread uint32, at tree.Subject, differences []tree.Difference) error {
+	s := m.server
 	var stale []tree.Stale
+	var missed []string
 	for i := range differences {
 		d := &differences[i]
-		if s.home.(Live).MayStayOutdated(d.Path) || w.HasOwnVersion(m, d.Path, d.Was == nil) {
+		if s.home.(Live).MayStayOutdated(d.Path) || w.HasOwnVersion(m, d.Path) {
 			continue
 		}
+		dir, wasMissed := path.Dir(d.Path), d.Was == nil && m.mayHaveMissed(d)
 		// A lookup may be waiting in a partial directory too, so the names that the kernel has from there cannot be invalidated.
-		dir := path.Dir(d.Path)
 		mayBeLocked := d.IsInPartialDir || !at.IsListing && dir == path.Dir(at.Path)
-		if d.Was == nil && m.mayHaveMissed(d) || d.Was != nil && mayBeLocked {
+		mayBeWorkingDir := d.Was != nil && d.Was.Type() == tree.TypeFolder
+		if mayBeLocked && (d.Was != nil || wasMissed) || mayBeWorkingDir {
 			return &pathError{d.Path, ErrOutdated}
 		}
-		if mayBeLocked || o.isAhead(listingOf(dir)) {
+		if mayBeLocked || s.outdated.isUncached(listingOf(dir)) {
 			d.Dirs = nil
+		}
+		if wasMissed {
+			missed = append(missed, d.Path)
 		}
 		stale = append(stale, m.markDifference(d, byCausality)...)
 	}
 	s.invalidate(stale)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	delete(o.ahead[m], at)
+	if obstacle := w.ForgetMisses(thread, missed); obstacle != "" {
+		return &pathError{obstacle, ErrOutdated}
+	}
 	return nil
 }
 

@@ -74,6 +74,11 @@ func (c caller) currentPathSyscall() pathSyscall {
 
 func (n pathSyscall) creates() bool { return n.flags&unix.O_CREAT != 0 }
 
+// writesWhetherOrNotItExists reports whether the call opens a file for writing, and creates it only if necessary.
+func (n pathSyscall) writesWhetherOrNotItExists() bool {
+	return n.creates() && n.flags&unix.O_EXCL == 0 && n.flags&unix.O_ACCMODE == unix.O_WRONLY
+}
+
 // appends reports whether the call opens a file so that all writes go to its end.
 func (n pathSyscall) appends() bool {
 	return n.flags&unix.O_APPEND != 0 && n.flags&unix.O_TRUNC == 0 && n.flags&unix.O_ACCMODE != unix.O_RDONLY

@@ -47,7 +47,11 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 	}
 	dir, _ := k.node(in.NodeId)
 	at := path.Join(dir.Path, name)
-	if status := k.checkLookup(c, dir.Path, at); status != fuse.OK {
+	status := k.noteLookup(c, dir.Path, at, n)
+	if status == fuse.OK {
+		status = k.checkOutdated(c, at, accessName)
+	}
+	if status != fuse.OK {
 		if n != nil {
 			k.forget(n.ID, 1)
 		}
@@ -88,16 +92,6 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 		k.recordMiss(c, &dir, name, false)
 	}
 	return fuse.OK
-}
-
-// checkLookup returns the status for the lookup of a path in the directory dir.
-func (k *fuseHandler) checkLookup(c caller, dir, at string) fuse.Status {
-	for _, accessed := range []tree.Subject{listingOf(dir), {Path: at}} {
-		if status := k.noteAccess(c, accessed); status != fuse.OK {
-			return status
-		}
-	}
-	return k.checkOutdated(c, at, accessName)
 }
 
 // reportMissing tells the Home, if it is a Noticer, that a name does not exist. It returns true if the Noticer wants to
@@ -269,14 +263,14 @@ func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) b
 		return k.reportFailure(c, "", err)
 	}
 	n, _ := k.node(in.NodeId)
-	if status := k.noteAccess(c, listingOf(n.Path)); status != fuse.OK {
+	if status := k.noteListing(c, n.Path); status != fuse.OK {
 		return status
 	}
 	if status := k.checkOutdated(c, n.Path, accessListing); status != fuse.OK {
 		return status
 	}
 	isAtEnd := int(in.Offset) >= len(dotEntries)+len(all)
-	if isAtEnd && (k.outdated.isAhead(listingOf(n.Path)) || k.outdated.has(n.Path, accessListing)) {
+	if isAtEnd && (k.outdated.isUncached(listingOf(n.Path)) || k.outdated.has(n.Path, accessListing)) {
 		k.invalidate([]tree.Stale{{Node: n.ID}}) // another command must not get the listing from the kernel's cache
 	}
 	k.reportListing(c, &n)

@@ -49,8 +49,10 @@ type outdatedPaths struct {
 
 	mu       sync.Mutex
 	byMoment map[*Moment]map[string]marks
-	// ahead has the paths that are ahead of each command, and that it has not accessed yet. A state may be nil.
-	ahead map[*Moment]map[tree.Subject]*laterState
+	// ahead has the answers that are ahead of each command, until the command sees a later change in them.
+	ahead map[*Moment]map[tree.Subject]*answerAhead
+	// uncached counts the commands that each answer is ahead of, and the threads that are catching up with it.
+	uncached map[tree.Subject]int
 	// The overlay never asks again for a name that a command has missed, so the creation of such a name cannot be
 	// handled later. cachedMisses has the names that the kernel may know to be missing, which any command may have missed.
 	// Moment.misses has the others.
@@ -114,8 +116,10 @@ func (m *Moment) markDifference(d *tree.Difference, by finder) (stale []tree.Sta
 			stale = append(stale, tree.Stale{Node: dir})
 		}
 	}
-	// A descriptor of a file that was replaced or deleted would show the old contents on the home node too.
-	if d.Was != nil && d.Now != nil && d.Was.Ino == d.Now.Ino && d.Was.MTime != d.Now.MTime && m.mark(d.Path, accessContents, by) {
+	// A descriptor of a file that was replaced or deleted would show the old contents on the home node too, unless the file was
+	// rewritten first. That cannot be told afterwards, and a dialogue could not restart to be on the safe side.
+	isRewritten := d.Was != nil && d.Now != nil && d.Was.Ino == d.Now.Ino && d.Was.MTime != d.Now.MTime
+	if (isRewritten || d.Was != nil && by == byCausality) && m.mark(d.Path, accessContents, by) {
 		m.server.mu.Lock()
 		defer m.server.mu.Unlock()
 		if id, ok := m.server.tree.File(d.Path, d.Was); ok {
@@ -149,6 +153,9 @@ func (o *outdatedPaths) forget(m *Moment) {
 	defer o.mu.Unlock()
 	m.hasEnded = true
 	delete(o.byMoment, m)
+	for at := range o.ahead[m] {
+		o.releaseUncached(at)
+	}
 	delete(o.ahead, m)
 	o.isInUse.Store(len(o.byMoment)+len(o.ahead) > 0)
 }
@@ -170,7 +177,7 @@ func (o *outdatedPaths) has(at string, how access) bool {
 
 // mayCacheName reports whether the kernel may cache the result of a lookup, as far as outdated paths are concerned.
 func (o *outdatedPaths) mayCacheName(dir, at string) bool {
-	return !o.has(at, accessName) && !o.isAhead(listingOf(dir)) && !o.isAhead(tree.Subject{Path: at})
+	return !o.has(at, accessName) && !o.isUncached(listingOf(dir)) && !o.isUncached(tree.Subject{Path: at})
 }
 
 // forbids reports whether a thread of the Moment's command must not access a path in some way.
@@ -179,7 +186,7 @@ func (m *Moment) forbids(w Watcher, thread uint32, at string, how access) bool {
 	o.mu.Lock()
 	marked := o.byMoment[m][at]
 	o.mu.Unlock()
-	if marked[byCausality]&how != 0 && !w.HasOwnVersion(m, at, false) {
+	if marked[byCausality]&how != 0 && !w.HasOwnVersion(m, at) {
 		return true
 	}
 	return marked[byRecheck]&how != 0 && !w.MayUseOutdated(thread, at)

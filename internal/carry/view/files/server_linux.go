@@ -84,7 +84,8 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 	s := &Server{home: h, owner: o, onMustRunAtHome: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
 	s.openFiles.byNode, s.openFiles.running = make(map[uint64]*openFile), make(map[*Moment]bool)
 	s.outdated.byMoment, s.outdated.cachedMisses = make(map[*Moment]map[string]marks), make(map[tree.Stale]bool)
-	s.outdated.ahead, s.moments = make(map[*Moment]map[tree.Subject]*laterState), make(map[*Moment]bool)
+	s.outdated.ahead, s.moments = make(map[*Moment]map[tree.Subject]*answerAhead), make(map[*Moment]bool)
+	s.outdated.uncached = make(map[tree.Subject]int)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
 	s.fuseServer, err = fuse.NewServer(&fuseHandler{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{

@@ -47,8 +47,11 @@ type Watcher interface {
 	// its command has its own version.
 	MayUseOutdated(thread uint32, path string) bool
 	// HasOwnVersion reports whether the Moment's command does not depend on the home node's version of a path, because it has
-	// written the file or holds it as a lock. If the path is new on the home node, a directory of the command counts too.
-	HasOwnVersion(m *Moment, path string, isNew bool) bool
+	// written the file, holds it as a lock, or has reserved the directory.
+	HasOwnVersion(m *Moment, path string) bool
+	// ForgetMisses makes the overlay of a thread's command ask again for paths that it may have found missing. It returns one
+	// of the paths if that is impossible, and otherwise "".
+	ForgetMisses(thread uint32, paths []string) (obstacle string)
 }
 
 // A RewriteWatcher is a Watcher that also wants to know whether a command has done more to a file than append to it.

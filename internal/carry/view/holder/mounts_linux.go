@@ -83,6 +83,8 @@ func runHolder(args []string) int {
 				err = m.handleRequest(question, &made)
 			case replacesRoot:
 				err = m.replaceRoot(files[1], request)
+			case question == requestForgetNames:
+				err = forgetNames(int(files[1].Fd()))
 			default: // a request to open a path comes with a directory
 				serveOpen(int(files[0].Fd()), question, int(files[1].Fd()))
 				return

@@ -56,4 +56,8 @@ type Folder struct {
 	Own     Entry   // the directory's own entry; Ino is 0 if the home node does not report it
 	Partial bool    // the directory has further names, which can be looked up but not listed
 	Missing bool    // the directory does not exist
+
+	// NoRemovalSince is a time, like Entry.CTime, since which the directory has lost no name, and no directory was moved into
+	// it. It is 0 if that is unknown.
+	NoRemovalSince int64
 }

@@ -36,7 +36,7 @@ func (t *Tree) Looked(q *Question, e *Entry, changedAt int64) {
 		t.updateSubdir(q.folder, e, q.folder)
 	}
 	q.folder.recordLookup(name, e, q.folder.subdirs[name])
-	t.lateAnswers = append(t.lateAnswers, LateAnswer{Subject{Path: q.Path}, changedAt})
+	t.noteLateLookup(q.Path, changedAt)
 }
 
 // recordLookup stores the result of a lookup in a directory that the home node does not list completely.
@@ -76,7 +76,7 @@ func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 	}
 	f.recordLookup(name, e, now.subdirs[name])
 	if e != nil {
-		t.lateAnswers = append(t.lateAnswers, LateAnswer{Subject{Path: path.Join(dir, name)}, e.CTime})
+		t.noteLateLookup(path.Join(dir, name), e.CTime)
 	}
 	return e, nil
 }

@@ -29,6 +29,9 @@ func (t *Tree) Outdated(m, now *Moment) (all []Difference) {
 			switch from, to := was.subdirs[name], is.subdirs[name]; {
 			case from != nil && to != nil && from.id == to.id:
 				compare(path.Join(dir, name), from, to)
+				if a != nil && b != nil && a.Mode != b.Mode {
+					add(name, a, b)
+				}
 			case known && a != nil && (b == nil || *a != *b):
 				add(name, a, b)
 			}
