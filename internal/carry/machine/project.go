@@ -112,9 +112,6 @@ func (p *Project) Fingerprint() (string, error) {
 	return fmt.Sprintf("%q %#v", s.projectRoot, *s.rules), nil // maps are printed in the order of their keys
 }
 
-// maxLinkSearchFiles is how many files of a project are searched for symbolic links.
-const maxLinkSearchFiles = 1_000_000
-
 // projectRules combines the access rules for a project with its location.
 type projectRules struct {
 	*rules
@@ -280,6 +277,9 @@ func (s *projectRules) shareHomeLinkTargets() {
 		if at == s.home || !isWithin(s.home, at) {
 			continue
 		}
+		if _, err := os.Lstat(at); err != nil { // most paths do not exist, and EvalSymlinks would examine each of their elements
+			continue
+		}
 		if to, err := filepath.EvalSymlinks(at); err == nil && to != at && !s.isTooBroad(to) && !s.isSecret(to) {
 			rights := s.areas[at]
 			s.allow(to, rights)
@@ -398,27 +398,4 @@ func (s *projectRules) addLinkedPrograms(dir string) {
 			s.allow(to, mayList|mayRead)
 		}
 	}
-}
-
-// findLinks returns the targets of the project's symbolic links that lie outside the project. It omits targets that are
-// secret or too broad, and links that results have created.
-func (s *projectRules) findLinks(made func(link fs.DirEntry, to string) bool) (all []string) {
-	left := maxLinkSearchFiles
-	_ = filepath.WalkDir(s.projectRoot, func(at string, d fs.DirEntry, err error) error {
-		if left--; left < 0 {
-			return filepath.SkipAll
-		}
-		if err != nil || d.Type() != fs.ModeSymlink {
-			return nil
-		}
-		to, err := os.Readlink(at)
-		if err != nil || !filepath.IsAbs(to) && isWithin(s.projectRoot, filepath.Join(filepath.Dir(at), to)) || made(d, to) {
-			return nil
-		}
-		if to, err := filepath.EvalSymlinks(at); err == nil && !isWithin(s.projectRoot, to) && !s.isTooBroad(to) && !s.isSecret(to) {
-			all = append(all, to)
-		}
-		return nil
-	})
-	return all
 }
