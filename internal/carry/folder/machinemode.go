@@ -8,9 +8,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/filchsched/filch/internal/carry/filelist"
 	"github.com/filchsched/filch/internal/carry/machine"
@@ -119,17 +122,32 @@ func answerChanged(m servedMachine, l *wire.MachineQuery) (s wire.QueryReply, er
 			s.Folders = append(s.Folders, wire.DirUpdate{Path: path, Folder: f})
 		}
 	}
-	for _, k := range l.Knows {
-		f, err := m.List(k.Path)
-		if err != nil {
-			return s, err
-		}
-		if f.Partial || wire.DirChecksum(&f) != k.Is { // this process is not watching the names that the peer looked up
-			s.Folders = append(s.Folders, wire.DirUpdate{Path: k.Path, Folder: f})
-		}
-	}
-	return s, nil
+	outdated, err := outdatedListings(m, l.Knows)
+	s.Folders = append(s.Folders, outdated...)
+	return s, err
 }
+
+// outdatedListings returns the listings that differ from a peer's checksums. The first command of a run waits while all
+// directories that the peer has cached are read, so several are read at once.
+func outdatedListings(m servedMachine, known []wire.PathValue) ([]wire.DirUpdate, error) {
+	all := make([]wire.DirUpdate, len(known))
+	group, ctx := errgroup.WithContext(context.Background())
+	group.SetLimit(min(runtime.GOMAXPROCS(0), maxListingReaders))
+	for i := 0; i < len(known) && ctx.Err() == nil; i++ {
+		group.Go(func() error {
+			f, err := m.List(known[i].Path)
+			if f.Partial || wire.DirChecksum(&f) != known[i].Is { // this process is not watching the names that the peer looked up
+				all[i] = wire.DirUpdate{Path: known[i].Path, Folder: f}
+			}
+			return err
+		})
+	}
+	err := group.Wait()
+	return slices.DeleteFunc(all, func(u wire.DirUpdate) bool { return u.Path == "" }), err
+}
+
+// maxListingReaders limits the directories that outdatedListings reads at once.
+const maxListingReaders = 4
 
 // openMachineFile opens a file of the home's machine, provided that it still matches e.
 func (f *Folder) openMachineFile(e *view.Entry) (*os.File, error) {

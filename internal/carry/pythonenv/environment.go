@@ -94,6 +94,11 @@ func IsManaged(prefix string) bool {
 	return isFile(filepath.Join(prefix, venvConfig)) || isFile(filepath.Join(prefix, "conda-meta", condaHistory))
 }
 
+// hasInterpreter reports whether a prefix has a program that is named like Python. The usual name saves reading all of /usr/bin.
+func hasInterpreter(prefix string) bool {
+	return len(glob(prefix, "bin/python3")) > 0 || len(glob(prefix, "bin/python* bin/pypy*")) > 0
+}
+
 // isInstallation reports whether a directory has the standard library of Python.
 func isInstallation(prefix string) bool {
 	return len(glob(prefix, "lib/py*/os.py")) > 0 || len(glob(prefix, "lib64/py*/os.py")) > 0

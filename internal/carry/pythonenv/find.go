@@ -38,7 +38,7 @@ func (r *Reader) absolute(at string) string {
 func (r *Reader) environments(candidates []string) (all []string) {
 	slices.Sort(candidates)
 	for _, at := range slices.Compact(candidates) {
-		if at = r.resolve(at); at != "" && (IsManaged(at) || len(glob(at, "bin/python* bin/pypy*")) > 0 && isInstallation(at)) {
+		if at = r.resolve(at); at != "" && (IsManaged(at) || hasInterpreter(at) && isInstallation(at)) {
 			all = append(all, at)
 		}
 	}

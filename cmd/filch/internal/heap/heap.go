@@ -82,6 +82,10 @@ func ReleaseWhenIdle(done <-chan struct{}) {
 	}
 }
 
+// PostponeCollection lets the process grow by a few megabytes before its next garbage collection. A short process that
+// allocates much would otherwise collect several times while its heap is still tiny.
+func PostponeCollection() { new(collector).postpone() }
+
 func readMetric(name string) uint64 {
 	samples := []metrics.Sample{{Name: name}}
 	metrics.Read(samples)

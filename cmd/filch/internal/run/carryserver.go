@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/filchsched/filch/cmd/filch/internal/heap"
 	"github.com/filchsched/filch/cmd/filch/internal/jobflags"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/internal/carry/folder"
@@ -58,6 +59,9 @@ func dataDirsToWithhold(node *control.Node) []string {
 	return []string{node.DataDir, standard}
 }
 
+// postponeFirstCollection spares a short run the garbage collections that reading its first listings would cause.
+var postponeFirstCollection = sync.OnceFunc(heap.PostponeCollection)
+
 // newCarryServer opens the files of the run's commands, which start in dir. hasView lets them see this whole machine.
 func (d *distributor) newCarryServer(dir string, hasView bool) (*carryServer, error) {
 	o := d.run.options
@@ -70,6 +74,7 @@ func (d *distributor) newCarryServer(dir string, hasView bool) (*carryServer, er
 		Choice:  c.selection.Choice, HasView: hasView, CachedView: cachedMachine,
 	}
 	if hasView {
+		postponeFirstCollection()
 		source.Project.Above = outermostBuildDir(cmp.Or(o.job.Files.CallerPID, os.Getpid()))
 	}
 	var err error
