@@ -115,6 +115,10 @@ type Place struct {
 	Input    bool   // the home has a standard input for the command
 	Short    bool   // the standard input is a short file, which the peer fetches whole
 
+	// MakeScratch, if not nil, creates the directory that replaces proc.ConfinedHome in the environment of a command in directory
+	// mode. Machine mode has the home's environment, and needs no such directory.
+	MakeScratch func(owner *proc.User) (dir string, remove func(), err error)
+
 	// Checks is set if the home has the original files and validates commands against them (see folder/validate.go).
 	// For homes with a snapshot, see folder/siblings.go.
 	Checks bool
@@ -224,6 +228,11 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	if tool := attributeToolOf(&c); tool != "" {
 		return notStartedResult(sendHome(fmt.Errorf("%s: %w", tool, errAttributeTool))), nil
 	}
+	removeScratch, err := at.provideScratch(&c)
+	if err != nil {
+		return cannotRunResult(err), nil
+	}
+	defer removeScratch()
 	// In machine mode all carried directories share one cache key, but in directory mode each needs its own.
 	if len(at.Env) > 0 {
 		sum := sha256.Sum256(append(at.Folder[:], at.Path+"/./"+at.Dir...))

@@ -140,6 +140,19 @@ func resultForStrays(ran *view.Result) (res proc.Result, ok bool) {
 	return replaceResultWithError(&ran.Result, sendHome(fmt.Errorf("%s: %w", ran.Needs[0].Path, errStrayFile))), true
 }
 
+// provideScratch gives a command its scratch directory, unless it is confined to its sandbox. See Place.MakeScratch.
+func (at *Place) provideScratch(c *proc.Command) (remove func(), err error) {
+	if at.MakeScratch == nil || c.Within != nil {
+		return func() {}, nil
+	}
+	dir, remove, err := at.MakeScratch(c.User)
+	if err != nil {
+		return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
+	}
+	c.Env = withoutPWD(withScratchDir(c.Env, dir), "PWD="+dir)
+	return remove, nil
+}
+
 // scratchHomeOf returns the HOME of a command if that is its scratch directory, which PWD names. Otherwise it returns "".
 func scratchHomeOf(c *proc.Command) string {
 	for _, kv := range c.Env {

@@ -393,11 +393,7 @@ func (x *Executor) execute(
 	if x.Boxes == nil {
 		return notStartedResult(errors.New("this node does not run commands that use --carry")), nil
 	}
-	leave, err := h.prepareCarried(&c)
-	if err != nil {
-		return notStartedResult(err), nil
-	}
-	defer leave()
+	h.prepareCarried(&c)
 	var cold *sandbox.ColdStart
 	if r.ReportWait != nil {
 		cold = &sandbox.ColdStart{MayYield: r.Terms.MayYield, Report: r.ReportWait, ReportInputs: r.ReportInputs, Yield: begun.yield}
@@ -409,7 +405,7 @@ func (x *Executor) execute(
 	res, files = x.Boxes.Run(ctx, x.runner, c, sandbox.Place{Cold: cold, Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short,
 		Task: index, OriginMayRun: originMayRun, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly),
 		Repeatable: h.Repeatable || r.Terms.Idempotent, Attempt: attempt, HasCheckpoint: b.Checkpoint != "",
-		SetResting: r.SetResting, Dismissed: begun.dismissed,
+		SetResting: r.SetResting, Dismissed: begun.dismissed, MakeScratch: makeScratch,
 		NodeDirs: nodeDirs, Show: h.Carry.Show, Channel: slices.Contains(r.Terms.Where.Require, task.ChannelsLabel)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && b.NodeID == "" && mustRunAtSnapshotOrigin(&res) {
 		return x.runAtSnapshotOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory, Job: h.Job}, res)

@@ -287,22 +287,15 @@ func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) p
 }
 
 // prepareCarried sets the environment, nice value and umask of a carried command. HOME and TMPDIR point to a scratch
-// directory, so that files that a program stores there do not become results. leave removes that directory.
-func (h *Header) prepareCarried(c *proc.Command) (leave func(), err error) {
-	dir, leave := proc.ConfinedHome, func() {} // the sandbox of a WebAssembly command provides this directory
-	if c.Within == nil {
-		if dir, leave, err = makeScratch(c.User); err != nil {
-			return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
-		}
-	}
+// directory, so that files that a program stores there do not become results. The sandbox provides that directory.
+func (h *Header) prepareCarried(c *proc.Command) {
 	away := *h
 	away.Env = h.TravellingEnv()
-	c.Env, c.Nice = away.scratchEnv(dir), h.Nice
+	c.Env, c.Nice = away.scratchEnv(proc.ConfinedHome), h.Nice
 	if h.Umask >= 0 {
 		umask := h.Umask
 		c.Umask = &umask
 	}
-	return leave, nil
 }
 
 // withLocalDir returns the header for a carried command that runs on the machine with its files, in their real

@@ -41,7 +41,10 @@ func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 		}
 		var unlock func()
 		if unlock, err = lockScratch(dir, false); err == nil && exists(dir) {
-			remove = func() { RemoveScratch(dir); unlock() }
+			remove = func() {
+				RemoveScratch(dir)
+				go unlock() // closing the directory frees its block, for which some disks take as long as a short command
+			}
 			if u != nil {
 				if err = os.Lchown(dir, int(u.UID), int(u.GID)); err != nil {
 					remove()
