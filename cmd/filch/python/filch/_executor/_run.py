@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import importlib.machinery
 import importlib.util
 import json
+import marshal
 import os
 import re
 import shlex
@@ -15,6 +17,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+from types import CodeType
 from typing import Any, NamedTuple
 
 from .._protocol import THREAD_VARIABLES, TIMED_OUT, TIMEOUT_VARIABLE, WORKER_VARIABLE
@@ -26,6 +29,7 @@ from ._link import TIME_LIMIT, Outcome
 MAX_TEMPDIR_LENGTH = 70  # the path of a socket is limited to about a hundred bytes
 COMPETITION_INTERVAL = 3.0  # how long a look at the cluster's load stays valid, in seconds
 LIST_TIMEOUT = 1.0  # how long that look may hold up the pool's thread, in seconds
+UNCHECKED_BYTECODE_HEADER = importlib.util.MAGIC_NUMBER + b"\1" + bytes(11)  # Python ignores the source; see PEP 552
 
 
 def filch_program() -> str:
@@ -167,18 +171,21 @@ def _sources() -> list[str]:
 def _write_archive(path: str) -> None:
     """Archive the library's bytecode, and its sources for a call's child processes with other versions of Python."""
     import compileall
-    import py_compile
     import zipfile
 
     compileall.compile_dir(PACKAGE_DIRECTORY, quiet=2)  # for later programs, as an installer would
-    mode, bytecode = py_compile.PycInvalidationMode.UNCHECKED_HASH, path + ".pyc"
     with zipfile.ZipFile(path, "w", strict_timestamps=False) as archive:
         for source in _sources():
             name = "filch/" + os.path.relpath(source, PACKAGE_DIRECTORY)
-            py_compile.compile(source, bytecode, name, invalidation_mode=mode)
-            archive.write(bytecode, name + "c")
+            code = importlib.machinery.SourceFileLoader(name, source).get_code(name)  # this reads the cached bytecode
+            assert code
+            archive.writestr(name + "c", UNCHECKED_BYTECODE_HEADER + marshal.dumps(_with_filename(code, name)))
             archive.write(source, name, zipfile.ZIP_DEFLATED)
-    os.remove(bytecode)
+
+
+def _with_filename(code: CodeType, name: str) -> CodeType:
+    constants = tuple(_with_filename(c, name) if isinstance(c, CodeType) else c for c in code.co_consts)
+    return code.replace(co_filename=name, co_consts=constants)
 
 
 def without_library(path: list[str]) -> list[str]:
