@@ -88,19 +88,6 @@ func TestAJobThatAnnouncesTooManyBytesIsNotRead(t *testing.T) {
 	}
 }
 
-// TestWatchersAreBounded, so that other requests are still answered.
-func TestWatchersAreBounded(t *testing.T) {
-	s := NewServer(fake{}, nil)
-	for range maxWatchers {
-		s.watcherSlots <- struct{}{}
-	}
-	w := httptest.NewRecorder()
-	s.Handler(nil).ServeHTTP(w, httptest.NewRequest("GET", "/v1/watch", nil))
-	if w.Code != http.StatusTooManyRequests {
-		t.Errorf("%d %s", w.Code, w.Body)
-	}
-}
-
 // TestGuard: on TCP nothing is answered without the token, nothing to other sites' pages,
 // nothing under a foreign name, and the secret never.
 func TestGuard(t *testing.T) {

@@ -167,12 +167,11 @@ func senderOf(r *http.Request) (s Sender, err error) {
 func (s *Server) handleSend(w http.ResponseWriter, r *http.Request) error {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))
-	sub, err := readBody[Submission](w, r, maxSubmissionBytes, "job")
+	sub, err := readSubmission(w, r)
 	if err != nil {
 		return err
 	}
 	_ = c.SetReadDeadline(time.Time{})
-	sub.decodeRawFields()
 	if from, err := senderOf(r); err == nil {
 		sub.By, sub.From = &from.User, from.Node
 	}

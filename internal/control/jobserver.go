@@ -123,11 +123,10 @@ func (s *Server) handleSubmit(w http.ResponseWriter, r *http.Request) error {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))
 	_ = c.SetWriteDeadline(time.Now().Add(submitTimeout + writeTimeout))
-	sub, err := readBody[Submission](w, r, maxSubmissionBytes, "job")
+	sub, err := readSubmission(w, r)
 	if err != nil {
 		return err
 	}
-	sub.decodeRawFields()
 	if by := r.Header.Get(ForSubmitter); r.Header.Get(memberHeader) != "" {
 		sub.By = &by
 	}
@@ -146,6 +145,16 @@ func (s *Server) handleSubmit(w http.ResponseWriter, r *http.Request) error {
 	}
 	j, err := s.backend.Submit(r.Context(), sub)
 	return writeJSON(w, j, err)
+}
+
+// readSubmission decodes a request for one or several jobs. It refuses jobs that are too large together.
+func readSubmission(w http.ResponseWriter, r *http.Request) (Submission, error) {
+	sub, err := readBody[Submission](w, r, maxSubmissionBytes, "job")
+	if err != nil {
+		return sub, err
+	}
+	sub.decodeRawFields()
+	return sub, new(requestSize).add(sub.Together)
 }
 
 func bodyTooLargeError() error {

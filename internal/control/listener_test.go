@@ -3,6 +3,9 @@ package control
 import (
 	"context"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 )
@@ -45,3 +48,60 @@ func TestHundredsOfRunsLeaveRoomForOtherRequests(t *testing.T) {
 type heldFiles struct{ fake }
 
 func (f heldFiles) Files(ctx context.Context, conn net.Conn) error { return f.Session(ctx, conn) }
+
+// TestWatchersMayTakeAQuarterOfTheConnections, so that other requests are still answered.
+func TestWatchersMayTakeAQuarterOfTheConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := NewServer(fake{}, nil)
+		server.limits = connectionLimitsFor(4096)
+		statuses := requestAtOnce(t, server, "/v1/watch", 513)
+		synctest.Wait()
+		if len(statuses) != 1 || <-statuses != http.StatusTooManyRequests {
+			t.Errorf("%d further watchers have ended, but only the last one should be refused", len(statuses))
+		}
+	})
+}
+
+func TestFurtherScrapesWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const scrapes = 10 * maxScrapes
+		node := &slowMetrics{release: make(chan struct{})}
+		statuses := requestAtOnce(t, NewServer(node, nil), "/metrics", scrapes)
+		synctest.Wait()
+		if begun := node.begun.Load(); begun != maxScrapes {
+			t.Errorf("%d scrapes are served at once", begun)
+		}
+		close(node.release)
+		for range scrapes {
+			if status := <-statuses; status != http.StatusOK {
+				t.Errorf("a scrape got the status %d", status)
+			}
+		}
+	})
+}
+
+// requestAtOnce starts n requests. The channel gets the status of each when it ends.
+func requestAtOnce(t *testing.T, server *Server, path string, n int) <-chan int {
+	handler, statuses := server.Handler(nil), make(chan int, n)
+	for range n {
+		go func() {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
+			statuses <- w.Code
+		}()
+	}
+	return statuses
+}
+
+// slowMetrics is a node whose scrapes last until release is closed.
+type slowMetrics struct {
+	fake
+	begun   atomic.Int32
+	release chan struct{}
+}
+
+func (m *slowMetrics) Metrics() http.Handler {
+	m.begun.Add(1)
+	<-m.release
+	return m.fake.Metrics()
+}

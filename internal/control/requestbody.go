@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/filchsched/filch/internal/base/defaults"
 )
 
 // skippedFieldsHeader is the response header that lists the request fields that the node ignored. Clients of other releases
@@ -56,13 +58,6 @@ func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what st
 	return v, nil
 }
 
-// The limits of package home on the jobs of a node. No request that exceeds one of them can succeed.
-const (
-	MaxJobTasks  = 1 << 20 // tasks of one job
-	MaxNodeTasks = 1 << 22 // tasks of all jobs
-	MaxNodeJobs  = 4096    // unfinished jobs
-)
-
 // checkLengths returns an *Error if a list or an object in a JSON text is longer than any valid request needs. It builds no
 // values, because three bytes of JSON can become hundreds of bytes in memory.
 func checkLengths(text []byte) error {
@@ -80,7 +75,7 @@ type lengthChecker struct {
 
 // totalLimits limits the entries of all lists with one name, such as the commands of all jobs in a request.
 var totalLimits = map[string]int{
-	"together": MaxNodeJobs, "commands": MaxNodeTasks, "task_nodes": MaxNodeTasks, "results_base64": MaxNodeTasks, "checkpoints": MaxNodeTasks,
+	"together": defaults.MaxNodeJobs, "commands": defaults.MaxNodeTasks, "task_nodes": defaults.MaxNodeTasks, "results_base64": defaults.MaxNodeTasks, "checkpoints": defaults.MaxNodeTasks,
 }
 
 // checkValue reads the next value, which belongs to the given field. The decoder limits the depth of the recursion.
@@ -92,8 +87,8 @@ func (c *lengthChecker) checkValue(field string) error {
 	}
 	length := 0
 	for ; c.decoder.PeekKind() != ']' && c.decoder.PeekKind() != '}'; length++ {
-		if length == MaxJobTasks {
-			return tooManyEntriesError(field, MaxJobTasks)
+		if length == defaults.MaxJobTasks {
+			return tooManyEntriesError(field, defaults.MaxJobTasks)
 		}
 		inner := ""
 		if kind == '{' {

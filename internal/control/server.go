@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"log/slog"
@@ -56,7 +57,7 @@ type Backend interface {
 const (
 	maxHeaderBytes  = 16 << 10         // bytes in a request's headers
 	maxBodyBytes    = 64 << 10         // bytes in a request's body; a job may have maxSubmissionBytes
-	maxWatchers     = 32               // concurrent requests to /v1/watch; leaves connections for other requests
+	maxScrapes      = 4                // requests to /metrics that are served at a time, because each visits all members; further ones wait
 	readTimeout     = 10 * time.Second // timeout for a whole request to arrive
 	writeTimeout    = 30 * time.Second // timeout for a client to read a response, or one event of /v1/watch
 	idleTimeout     = time.Minute      // timeout for the next request on a connection
@@ -73,7 +74,7 @@ type Server struct {
 	failuresCache  responseCache[memberFailures]
 	usageCache     responseCache[Usage]
 	limits         connectionLimits
-	watcherSlots   chan struct{}  // semaphore that limits concurrent requests to /v1/watch
+	scrapeSlots    chan struct{}  // semaphore that limits concurrent requests to /metrics
 	runSlots       chan struct{}  // semaphore that limits the sessions of runs
 	hijacked       sync.WaitGroup // counts hijacked connections, which the HTTP server no longer tracks
 }
@@ -84,7 +85,7 @@ func NewServer(b Backend, log *slog.Logger) *Server {
 		log = slog.New(slog.DiscardHandler)
 	}
 	limits := connectionLimitsFor(openFileLimit())
-	return &Server{backend: b, log: log, limits: limits, watcherSlots: make(chan struct{}, maxWatchers), runSlots: make(chan struct{}, limits.runs)}
+	return &Server{backend: b, log: log, limits: limits, scrapeSlots: make(chan struct{}, maxScrapes), runSlots: make(chan struct{}, limits.runs)}
 }
 
 // Serve serves requests on l until ctx is done, and then waits up to two seconds for pending requests. It closes l
@@ -131,13 +132,16 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 
 // Handler returns the API as an http.Handler. See Serve for the meaning of g.
 func (s *Server) Handler(g *Guard) http.Handler {
+	// A watcher never ends by itself, so a further one cannot wait for it. The limit leaves connections for other requests.
+	watcherSlots := make(chan struct{}, s.limits.forListener(g)/4)
+	watch := func(w http.ResponseWriter, r *http.Request) error { return s.handleWatch(w, r, watcherSlots) }
 	routes := map[string]route{
 		"/":                            {http.MethodGet, s.handleIndex},
 		"/" + Version + "/node":        {http.MethodGet, jsonHandler(s.backend.Node)},
 		"/" + Version + "/nodes":       {http.MethodGet, s.handleNodes},
 		"/" + Version + "/join-string": {http.MethodGet, jsonHandler(s.backend.JoinString)},
 		"/" + Version + "/leave":       {http.MethodPost, s.handleLeave},
-		"/" + Version + "/watch":       {http.MethodGet, s.handleWatch},
+		"/" + Version + "/watch":       {http.MethodGet, watch},
 		"/" + Version + "/cordon":      {http.MethodPost, s.handleCordon},
 		"/" + Version + "/meet":        {http.MethodPost, s.handleMeet},
 		"/" + Version + "/secret":      {http.MethodGet, s.handleSecret},
@@ -347,17 +351,25 @@ func liftWriteDeadline(w http.ResponseWriter) (done func()) {
 }
 
 func (s *Server) handleMetrics(w http.ResponseWriter, r *http.Request) error {
+	done := liftWriteDeadline(w)
+	select {
+	case s.scrapeSlots <- struct{}{}:
+		defer func() { <-s.scrapeSlots }()
+	case <-r.Context().Done():
+		return &Error{Status: http.StatusServiceUnavailable, Message: "the request ended while it waited for other scrapes", Reason: ReasonBusy}
+	}
+	done()
 	s.backend.Metrics().ServeHTTP(w, r)
 	return nil
 }
 
-// handleWatch streams events as lines of JSON for as long as the client reads them.
-func (s *Server) handleWatch(w http.ResponseWriter, r *http.Request) error {
+// handleWatch streams events as lines of JSON for as long as the client reads them. It holds one of slots meanwhile.
+func (s *Server) handleWatch(w http.ResponseWriter, r *http.Request, slots chan struct{}) error {
 	select {
-	case s.watcherSlots <- struct{}{}:
-		defer func() { <-s.watcherSlots }()
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
 	default:
-		return &Error{Status: http.StatusTooManyRequests, Message: "too many clients are watching this node", Reason: ReasonBusy, Hint: "close some of them, or poll /v1/nodes instead"}
+		return &Error{Status: http.StatusTooManyRequests, Message: fmt.Sprintf("too many clients are watching this node (%d)", cap(slots)), Reason: ReasonBusy, Hint: "close some of them, or poll /v1/nodes instead"}
 	}
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Time{})

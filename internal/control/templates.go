@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/filchsched/filch/internal/base/defaults"
 )
 
 // This file keeps the commands of a large job as a few templates and the values to fill in, which takes a small part
@@ -41,7 +44,10 @@ type CommandList struct {
 // Len returns the number of commands.
 func (l *CommandList) Len() int { return l.count }
 
-var errTooManyCommandBytes = fmt.Errorf("the job has more than %d MiB of commands: submit it in parts", maxSubmissionBytes>>20)
+var errTooManyCommandBytes = &Error{
+	Status: http.StatusRequestEntityTooLarge, Reason: ReasonTooLarge,
+	Message: fmt.Sprintf("the job has more than %d MiB of commands", maxSubmissionBytes>>20), Hint: "submit it in parts",
+}
 
 // CheckSize returns an error if the commands are already too large for one job, so that the caller can stop reading inputs.
 func (l *CommandList) CheckSize() error {
@@ -135,6 +141,7 @@ type CommandTable struct {
 	templates []tableTemplate
 	values    []byte
 	offsets   []uint32 // for each task, where its fields begin in values
+	bytes     int64    // approximate bytes of all commands as JSON
 }
 
 type tableTemplate struct {
@@ -158,21 +165,20 @@ func (s *Submission) Table() (*CommandTable, error) {
 		t.templates = append(t.templates, template)
 	}
 	var values [MaxValues][]byte
-	total := int64(0)
 	for rest := s.Values; len(rest) > 0 || len(t.offsets) == 0; {
-		if len(t.offsets) == MaxJobTasks {
-			return nil, fmt.Errorf("%s: there are more than %d tasks: submit them as several jobs", valuesField, MaxJobTasks)
+		if len(t.offsets) == defaults.MaxJobTasks {
+			return nil, tooManyEntriesError(valuesField, defaults.MaxJobTasks)
 		}
 		t.offsets = append(t.offsets, uint32(len(s.Values)-len(rest)))
 		var template *tableTemplate
 		if template, rest = t.readTask(rest, &values); template == nil {
 			return nil, fmt.Errorf("%s: task %d needs the index of a template and that template's values, each followed by a NUL", valuesField, len(t.offsets)-1)
 		}
-		total += int64(template.bytes)
+		t.bytes += int64(template.bytes)
 		for k, n := range template.valueCounts {
-			total += int64(n) * int64(len(values[k]))
+			t.bytes += int64(n) * int64(len(values[k]))
 		}
-		if total > maxSubmissionBytes {
+		if t.bytes > maxSubmissionBytes {
 			return nil, errTooManyCommandBytes
 		}
 	}
@@ -254,6 +260,41 @@ func (s *Submission) TaskCount() uint64 {
 		}
 	}
 	return uint64(len(s.Commands))
+}
+
+// A requestSize sums up the jobs of a request, as they will be once their templates and arrays are expanded.
+type requestSize struct {
+	tasks uint64
+	bytes int64 // of the commands that templates stand for
+}
+
+// add counts jobs, and returns an *Error once no node could take all jobs so far. It expands nothing.
+func (size *requestSize) add(jobs []Submission) error {
+	for i := range jobs {
+		job := &jobs[i]
+		if job.Values == nil {
+			size.tasks += min(job.TaskCount(), defaults.MaxJobTasks) // a larger job is refused by itself
+		} else {
+			table, err := job.Table()
+			if _, isRefusal := errors.AsType[*Error](err); isRefusal {
+				return err
+			} else if err != nil {
+				return badRequest("%v", err)
+			}
+			size.tasks += uint64(table.Len())
+			size.bytes += table.bytes
+		}
+		if size.tasks > defaults.MaxNodeTasks {
+			return tooManyEntriesError("the list of all tasks", defaults.MaxNodeTasks)
+		}
+		if size.bytes > maxSubmissionBytes {
+			return errTooManyCommandBytes
+		}
+		if err := size.add(job.Together); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Expand replaces templates and values by plain commands, also in the jobs of Together. It does not modify the slices

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/internal/base/defaults"
 )
 
 // FuzzCommandList checks that a list returns exactly the commands that were added, whatever values come with them.
@@ -43,7 +45,7 @@ func TestInvalidTemplatesAreRefused(t *testing.T) {
 		{"a", "", "task 0 needs"},
 		{"a", "0\x001\x00", "task 1 needs"},
 		{"a \x001", "0\x00x\x00y", "task 0 needs"},
-		{"a", strings.Repeat("0\x00", MaxJobTasks+1), "more than 1048576 tasks"},
+		{"a", strings.Repeat("0\x00", defaults.MaxJobTasks+1), "more than 1048576 entries"},
 		{strings.Repeat("\x000", 1<<15), "0\x00" + strings.Repeat("x", 1<<15) + "\x00", "more than 256 MiB"},
 	} {
 		s := Submission{Commands: []Command{{Line: test.line}}, Values: []byte(test.values)}

@@ -1,5 +1,5 @@
-// Package defaults holds the constants that both a help text and the code of a lower layer need, so that the two cannot
-// disagree. A constant belongs here only if the command line cannot import the package that uses it.
+// Package defaults holds the constants that two packages need, such as a help text and the code that it describes, so that
+// the two cannot disagree. A constant belongs here only if neither package can import the other.
 //
 // This package is pure and imports only the standard library, so that every layer can use it.
 package defaults
@@ -22,4 +22,11 @@ const (
 	UsageDays = 30
 	// MaxJobWait is the longest that one request waits for a job.
 	MaxJobWait = 25 * time.Second
+)
+
+// These limits of a node's job table are also checked by the control API, before it decodes a request.
+const (
+	MaxJobTasks  = 1 << 20 // tasks of one job
+	MaxNodeTasks = 1 << 22 // tasks of all jobs that a node remembers, at about 80 bytes each
+	MaxNodeJobs  = 4096    // unfinished jobs
 )

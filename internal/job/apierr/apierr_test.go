@@ -25,16 +25,9 @@ func TestWaitingIsAdvisedOnlyIfItHelps(t *testing.T) {
 
 // TestARequestThatCanNeverFitInvitesNoRetry, as the status 429 would.
 func TestARequestThatCanNeverFitInvitesNoRetry(t *testing.T) {
-	for _, err := range []error{home.TooLong(1 << 30), home.TooManyTasks(1 << 30)} {
+	for _, err := range []error{home.TooLong(1 << 30)} {
 		if refusal, _ := errors.AsType[*control.Error](From(err)); refusal.Status != http.StatusRequestEntityTooLarge {
 			t.Errorf("%v: the refusal is %+v", err, refusal)
 		}
-	}
-}
-
-func TestTheAPIHasTheLimitsOfTheJobTable(t *testing.T) {
-	api, table := [...]int{control.MaxJobTasks, control.MaxNodeTasks, control.MaxNodeJobs}, [...]int{home.MaxTasks, home.MaxAllTasks, home.MaxJobs}
-	if api != table {
-		t.Errorf("the API has %v, and the table %v", api, table)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -110,7 +111,7 @@ func TestAMillionTasksThatWaitAreOneRecord(t *testing.T) {
 	}
 	memory := used()
 	disk, _ := l.Size()
-	s := series("s", home.MaxTasks)
+	s := series("s", defaults.MaxJobTasks)
 	s.After = []home.Link{{Job: first.ID}}
 	j, err := table.Submit(t.Context(), s)
 	if err != nil {

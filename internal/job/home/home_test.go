@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/testbed/steady"
@@ -78,7 +79,7 @@ func TestSubmitRefuses(t *testing.T) {
 		t.Errorf("a large task: %v", err)
 	}
 	s := command()
-	s.Bodies = make([][]byte, home.MaxTasks+1)
+	s.Bodies = make([][]byte, defaults.MaxJobTasks+1)
 	if _, err := table.Submit(t.Context(), s); !errors.Is(err, home.ErrTooMany) {
 		t.Errorf("too many tasks: %v", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/internal/base/again"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/base/plural"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -207,10 +208,10 @@ func (t *Table) checkRoomForList(tasks [][]byte, numJobs int, size int64) error 
 	defer t.mu.RUnlock()
 	numTasks := t.numTasks + numJobs*len(tasks)
 	switch {
-	case len(tasks) > MaxTasks:
-		return limitError("tasks of one job", len(tasks), MaxTasks)
-	case numTasks > MaxAllTasks:
-		return limitError("tasks of all jobs", numTasks, MaxAllTasks)
+	case len(tasks) > defaults.MaxJobTasks:
+		return limitError("tasks of one job", len(tasks), defaults.MaxJobTasks)
+	case numTasks > defaults.MaxNodeTasks:
+		return limitError("tasks of all jobs", numTasks, defaults.MaxNodeTasks)
 	case t.bodyBytes+size > MaxAllBodies:
 		return limitError("bytes of all jobs' arguments", int(t.bodyBytes+size), MaxAllBodies)
 	}
@@ -300,7 +301,7 @@ func (j *replayedJob) addListedTasks(r *listedRecord, size int) error {
 	if r.First == 0 {
 		j.listedSoFar = nil
 	}
-	if r.First != len(j.listedSoFar) || r.Total > MaxTasks || r.Tasks.N < 1 || r.Tasks.N > r.Total-r.First {
+	if r.First != len(j.listedSoFar) || r.Total > defaults.MaxJobTasks || r.Tasks.N < 1 || r.Tasks.N > r.Total-r.First {
 		return errUnreadableTasks
 	}
 	more := make([][]byte, r.Tasks.N)

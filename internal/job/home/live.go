@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/job/function"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -268,8 +269,8 @@ type Range struct {
 func (t *Table) LiveRange(
 	ctx context.Context, terms core.Terms, otherwise *core.Terms, n int, of LiveRange,
 ) (*Range, error) {
-	if n < 1 || n > MaxTasks {
-		return nil, limitError("calls at once", n, MaxTasks)
+	if n < 1 || n > defaults.MaxJobTasks {
+		return nil, limitError("calls at once", n, defaults.MaxJobTasks)
 	}
 	terms.Kind = task.KindFunc
 	r := &Range{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -30,7 +31,7 @@ func submitUnrunnable(t *testing.T, table *home.Table, n int, later bool) (jobs 
 func TestJobsThatStartLaterCountAgainstTheLimit(t *testing.T) {
 	table := home.New(nil)
 	table.Begin(new(recorder))
-	jobs := submitUnrunnable(t, table, home.MaxJobs, true)
+	jobs := submitUnrunnable(t, table, defaults.MaxNodeJobs, true)
 	s := command("a")
 	s.Later = true
 	if _, err := table.Submit(t.Context(), s); !errors.Is(err, home.ErrTooMany) {
@@ -118,9 +119,9 @@ func TestJobsAreForgottenInTheOrderInWhichTheyEnded(t *testing.T) {
 func TestAllUnfinishedJobsAreRememberedWhenTheyEnd(t *testing.T) {
 	table := home.New(nil)
 	beginUnchecked(t, table, core.Config{Incarnation: 1}, nil)
-	cancelAll(t, table, submitUnrunnable(t, table, home.MaxJobs, false)...)
-	if n := len(table.Jobs()); n != home.MaxJobs {
-		t.Errorf("%d of %d jobs are remembered", n, home.MaxJobs)
+	cancelAll(t, table, submitUnrunnable(t, table, defaults.MaxNodeJobs, false)...)
+	if n := len(table.Jobs()); n != defaults.MaxNodeJobs {
+		t.Errorf("%d of %d jobs are remembered", n, defaults.MaxNodeJobs)
 	}
 }
 
@@ -161,5 +162,47 @@ func TestASeriesWithoutARecordIsStoredTaskByTask(t *testing.T) {
 		if got, err := table.Body(nil, j.ID, uint64(i)); err != nil || string(got) != body(i) {
 			t.Fatalf("after a restart task %d is %.20q, %v", i, got, err)
 		}
+	}
+}
+
+// submitSized submits a job that never starts, and whose arguments count as the given part of MaxAllBodies.
+func submitSized(t *testing.T, table *home.Table, percent int64) (*home.Job, error) {
+	s := series("s", 1)
+	s.Terms.Durable = false
+	s.Terms.Where.Require, s.Series.Size = []string{"gpu=yes"}, home.MaxAllBodies*percent/100
+	return table.Submit(t.Context(), s)
+}
+
+// TestFinishedJobsMakeRoomForALargeOne, but only if it then fits.
+func TestFinishedJobsMakeRoomForALargeOne(t *testing.T) {
+	table := home.New(nil)
+	beginUnchecked(t, table, core.Config{Incarnation: 1}, nil)
+	finished, err := submitSized(t, table, 30)
+	_, err2 := submitSized(t, table, 10)
+	if err := errors.Join(err, err2); err != nil {
+		t.Fatal(err)
+	}
+	cancelAll(t, table, finished)
+	if _, err := submitSized(t, table, 95); !errors.Is(err, home.ErrTooMany) || table.Job(finished.ID) == nil {
+		t.Errorf("a job that cannot fit got %v, and %d jobs remain", err, len(table.Jobs()))
+	}
+	if _, err := submitSized(t, table, 80); err != nil {
+		t.Errorf("only a finished job was in the way: %v", err)
+	}
+}
+
+func TestSiblingsThatCanNeverFitAreTooLarge(t *testing.T) {
+	table := home.New(nil)
+	beginUnchecked(t, table, core.Config{Incarnation: 1}, nil)
+	first, err := submitSized(t, table, 60)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = submitSized(t, table, 60)
+	if alone := home.WithSiblings(err, nil); !errors.Is(alone, home.ErrTooMany) || errors.Is(alone, home.ErrTooLarge) {
+		t.Errorf("a job that can wait for another request got %v", alone)
+	}
+	if together := home.WithSiblings(err, []*home.Job{first}); !errors.Is(together, home.ErrTooLarge) {
+		t.Errorf("two jobs of one request got %v", together)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -155,7 +156,7 @@ func (r *replayer) applyRecord(b []byte) error {
 		if err = msgpack.Unmarshal(text, &begin); err != nil {
 			return err
 		}
-		if begin.N < 1 || begin.N > MaxTasks {
+		if begin.N < 1 || begin.N > defaults.MaxJobTasks {
 			return fmt.Errorf("a job in the journal has an invalid number of tasks: %d", begin.N)
 		}
 		former := begin.Home

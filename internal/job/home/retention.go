@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -84,8 +85,26 @@ func (t *Table) forgetExpired() {
 func (t *Table) forgetExcess(stay int) {
 	t.forgetJobs(func(*Job) (due, enough bool) {
 		n := len(t.finished)
-		return true, n <= MaxFinished && (n <= stay || t.numTasks <= MaxAllTasks/2 && t.bodyBytes <= MaxAllBodies/2)
+		return true, n <= MaxFinished && (n <= stay || t.numTasks <= defaults.MaxNodeTasks/2 && t.bodyBytes <= MaxAllBodies/2)
 	})
+}
+
+// makeRoom forgets the jobs that ended first until the given tasks, with size bytes of arguments, fit into the table. It
+// forgets nothing if the unfinished jobs leave too little room anyway.
+func (t *Table) makeRoom(tasks int, size int64) {
+	fits := func(usedTasks int, usedBytes int64) bool {
+		return usedTasks+tasks <= defaults.MaxNodeTasks && usedBytes+size <= MaxAllBodies
+	}
+	t.mu.RLock()
+	usedTasks, usedBytes := t.numTasks, t.bodyBytes
+	for i := 0; i < len(t.finished) && !fits(usedTasks, usedBytes); i++ {
+		usedTasks -= t.finished[i].Len()
+		usedBytes -= t.finished[i].spec.size
+	}
+	t.mu.RUnlock()
+	if fits(usedTasks, usedBytes) {
+		t.forgetJobs(func(*Job) (due, enough bool) { return true, fits(t.numTasks, t.bodyBytes) })
+	}
 }
 
 // forgetJobs visits the finished jobs in the order in which they ended, and forgets each job that which reports as due.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -72,8 +73,8 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	switch {
 	case n == 0:
 		return nil, errors.New("a job needs at least one task")
-	case n > MaxTasks:
-		return nil, sizeError{limitError("tasks of one job", n, MaxTasks)}
+	case n > defaults.MaxJobTasks:
+		return nil, sizeError{limitError("tasks of one job", n, defaults.MaxJobTasks)}
 	case s.Terms.Name == "" || s.Terms.Kind == "":
 		return nil, errors.New("a job needs a name and a task kind (command or function)")
 	}
@@ -86,10 +87,14 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 			return nil, fmt.Errorf("task %d: %w", i, sizeError{limitError("bytes of arguments", len(b), MaxBody)})
 		}
 	}
+	if j.spec.size > MaxAllBodies {
+		return nil, sizeError{limitError("bytes of one job's arguments", int(j.spec.size), MaxAllBodies)}
+	}
 	if err := t.deps.check(&s); err != nil {
 		return nil, err
 	}
 	t.forgetExcess(0)
+	t.makeRoom(j.N, j.spec.size)
 	if err := t.reserveRoom(j); err != nil {
 		return nil, err
 	}
@@ -198,7 +203,7 @@ func mapDriverError(err error) error {
 	return err
 }
 
-// CheckRoom returns an error that wraps ErrTooMany if n more jobs would exceed MaxJobs. It lets a caller refuse a set
+// CheckRoom returns an error that wraps ErrTooMany if n more jobs would exceed defaults.MaxNodeJobs. It lets a caller refuse a set
 // of jobs before it has written any of them to the journal.
 func (t *Table) CheckRoom(n int) error {
 	t.mu.RLock()
@@ -208,8 +213,8 @@ func (t *Table) CheckRoom(n int) error {
 
 // checkRoomLocked is CheckRoom with t.mu held.
 func (t *Table) checkRoomLocked(n int) error {
-	if n += len(t.jobs) + t.numUnlisted - len(t.finished); n > MaxJobs {
-		return limitError("unfinished jobs", n, MaxJobs)
+	if n += len(t.jobs) + t.numUnlisted - len(t.finished); n > defaults.MaxNodeJobs {
+		return limitError("unfinished jobs", n, defaults.MaxNodeJobs)
 	}
 	return nil
 }
@@ -223,14 +228,10 @@ func (t *Table) reserveRoom(j *Job) error {
 		return ErrEnded
 	case t.checkRoomLocked(1) != nil:
 		return t.checkRoomLocked(1)
-	case t.numTasks+j.N > MaxAllTasks:
-		return limitError("tasks of all jobs", t.numTasks+j.N, MaxAllTasks)
+	case t.numTasks+j.N > defaults.MaxNodeTasks:
+		return limitError("tasks of all jobs", t.numTasks+j.N, defaults.MaxNodeTasks)
 	case t.bodyBytes+j.spec.size > MaxAllBodies:
-		err := limitError("bytes of all jobs' arguments", int(t.bodyBytes+j.spec.size), MaxAllBodies)
-		if j.spec.size > MaxAllBodies {
-			return sizeError{err}
-		}
-		return err
+		return bodiesError{limitError("bytes of all jobs' arguments", int(t.bodyBytes+j.spec.size), MaxAllBodies), j.spec.size}
 	}
 	t.numUnlisted++
 	t.numTasks += j.N

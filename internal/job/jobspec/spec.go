@@ -25,11 +25,11 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/command/jobinput"
 	"github.com/filchsched/filch/internal/command/proc"
 	"github.com/filchsched/filch/internal/control"
 	"github.com/filchsched/filch/internal/job/command"
-	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -80,7 +80,7 @@ func (s *Spec) Len() int {
 	case len(s.Commands) == 0:
 		return 0
 	case s.Array != nil:
-		return int(min(s.Array.Last-s.Array.First, home.MaxTasks)) + 1
+		return int(min(s.Array.Last-s.Array.First, defaults.MaxJobTasks)) + 1
 	case s.table != nil:
 		return s.table.Len()
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/control"
 	"github.com/filchsched/filch/internal/job/command"
 	"github.com/filchsched/filch/internal/job/home"
@@ -26,8 +27,8 @@ func (s *Spec) checkArray() error {
 		return errors.New("array: an array job must have exactly one command")
 	case array.First > array.Last || array.Last > maxArrayTaskNumber:
 		return fmt.Errorf("array: %d to %d is not a valid range of task numbers", array.First, array.Last)
-	case array.Last-array.First >= home.MaxTasks:
-		return fmt.Errorf("array: %d tasks exceed the limit of %d per job: submit several jobs", array.Last-array.First+1, home.MaxTasks)
+	case array.Last-array.First >= defaults.MaxJobTasks:
+		return fmt.Errorf("array: %d tasks exceed the limit of %d per job: submit several jobs", array.Last-array.First+1, defaults.MaxJobTasks)
 	case !strings.Contains(strings.Join(s.Commands[0].Argv, "")+s.Commands[0].Line, "\x00"):
 		return errors.New("array: the command must contain a NUL byte, which filch replaces with each task's number")
 	}

@@ -116,9 +116,6 @@ func (a *Backend) JoinString(context.Context) (control.JoinString, error) {
 // TryLimits implements control.JobBackend.
 func (a *Backend) TryLimits(ctx context.Context) control.Limits { return doctor.TryLimits(ctx) }
 
-// maxConcurrentScrapes limits concurrent scrapes, because each one visits all members.
-const maxConcurrentScrapes = 4
-
 // Metrics implements control.Backend. Each call creates its own registry, so that several nodes in one process share no
 // state. That takes microseconds, which is little compared to a scrape.
 func (a *Backend) Metrics() http.Handler {
@@ -130,7 +127,7 @@ func (a *Backend) Metrics() http.Handler {
 	r := prometheus.NewRegistry()
 	//lint:ignore SA1019 package collectors, which has the same two, compiles regular expressions whenever filch starts
 	r.MustRegister(prometheus.NewGoCollector(), prometheus.NewProcessCollector(prometheus.ProcessCollectorOpts{}), a.node.Collector)
-	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: maxConcurrentScrapes})
+	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
 }
 
 // Decide implements control.Backend.

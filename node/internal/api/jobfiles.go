@@ -118,10 +118,11 @@ func (a *Backend) submitReceived(ctx context.Context, all []control.Submission, 
 		return j, err
 	}
 	job, err := a.submit(ctx, all[0], nil, false, files)
-	if err == nil {
-		j.Job = a.ViewJob(job)
+	if err != nil {
+		return j, apierr.From(err)
 	}
-	return j, err
+	j.Job = a.ViewJob(job)
+	return j, nil
 }
 
 // Room implements control.Backend.

@@ -31,7 +31,7 @@ import (
 func (a *Backend) Submit(ctx context.Context, s control.Submission) (control.Job, error) {
 	j, err := a.submit(ctx, s, nil, false, nil)
 	if err != nil {
-		return control.Job{}, err
+		return control.Job{}, apierr.From(err)
 	}
 	return a.ViewJob(j), nil
 }
@@ -45,13 +45,6 @@ func (a *Backend) SubmitTogether(ctx context.Context, all []control.Submission) 
 func (a *Backend) submitAll(ctx context.Context, all []control.Submission, away *jobfiles.Received) (views []control.Job, err error) {
 	if err := a.CheckReady(); err != nil {
 		return nil, err
-	}
-	tasks := 0
-	for i := range all {
-		tasks += int(min(all[i].TaskCount(), home.MaxTasks)) // a larger job is refused by itself
-		if tasks > home.MaxAllTasks {
-			return nil, apierr.From(home.TooManyTasks(tasks))
-		}
 	}
 	if err := a.parts.Table.CheckRoom(len(all)); err != nil {
 		return nil, apierr.From(err)
@@ -77,7 +70,7 @@ func (a *Backend) submitAll(ctx context.Context, all []control.Submission, away 
 			for _, j := range jobs {
 				a.parts.Table.Withdraw(j)
 			}
-			return nil, err
+			return nil, apierr.From(home.WithSiblings(err, jobs))
 		}
 		jobs = append(jobs, j)
 	}
@@ -104,11 +97,7 @@ func (a *Backend) submit(ctx context.Context, s control.Submission, after []home
 	if err := a.checkDir(&s); err != nil {
 		return nil, err
 	}
-	j, err := a.parts.Submitter.SubmitRequest(ctx, s, after, later, away)
-	if err != nil {
-		return nil, apierr.From(err)
-	}
-	return j, nil
+	return a.parts.Submitter.SubmitRequest(ctx, s, after, later, away)
 }
 
 // checkDir refuses a job from another machine if this node lacks the job's directory.

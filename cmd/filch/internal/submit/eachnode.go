@@ -14,9 +14,9 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/jobflags"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/control"
 	"github.com/filchsched/filch/internal/job/fit"
-	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/internal/job/jobspec"
 )
 
@@ -71,8 +71,8 @@ func (o *submitOptions) assignNodes(ctx context.Context, s *control.Submission, 
 	}
 	selection, _ := fit.TermsAmong(&s.Demands, members) // ChooseNodes has checked the names
 	s.Stdin = o.stdin
-	if len(chosen)*len(s.Commands) > home.MaxTasks {
-		return fmt.Errorf("--each: the inputs make more than %d tasks on %d nodes: submit them as several jobs", home.MaxTasks, len(chosen))
+	if len(chosen)*len(s.Commands) > defaults.MaxJobTasks {
+		return fmt.Errorf("--each: the inputs make more than %d tasks on %d nodes: submit them as several jobs", defaults.MaxJobTasks, len(chosen))
 	}
 	jobflags.PrintSkipped(o.warnings.Out, skipped)
 	render.Notices(notices, jobspec.ReplacedNodeNotices(chosen, members))

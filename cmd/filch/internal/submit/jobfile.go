@@ -20,9 +20,9 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/jobflags"
 	"github.com/filchsched/filch/cmd/filch/jobfile"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/base/plural"
 	"github.com/filchsched/filch/internal/control"
-	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/node/usertext"
 )
 
@@ -41,9 +41,9 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 	if err != nil {
 		return err
 	}
-	if len(f.Groups) > home.MaxJobs {
+	if len(f.Groups) > defaults.MaxNodeJobs {
 		return fmt.Errorf("--file %s: there are %d groups, but each group is a job and a node takes at most %d unfinished jobs: "+
-			"combine groups with each, array or lines-of", o.jobFile, len(f.Groups), home.MaxJobs)
+			"combine groups with each, array or lines-of", o.jobFile, len(f.Groups), defaults.MaxNodeJobs)
 	}
 	listReaders, err := findListReaders(f)
 	if err != nil {
@@ -85,9 +85,9 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 		}
 		o.refusesCarry = o.refusesCarry || of.refusesCarry
 		taskCounts[i] = s.TaskCount()
-		totalTasks += min(taskCounts[i], home.MaxTasks) // the node names the limit of a single job
-		if totalTasks > home.MaxAllTasks {
-			return fmt.Errorf("%s: the groups have more than %d tasks, which is the limit of a node: divide the file", f.Where(i, ""), home.MaxAllTasks)
+		totalTasks += min(taskCounts[i], defaults.MaxJobTasks) // the node names the limit of a single job
+		if totalTasks > defaults.MaxNodeTasks {
+			return fmt.Errorf("%s: the groups have more than %d tasks, which is the limit of a node: divide the file", f.Where(i, ""), defaults.MaxNodeTasks)
 		}
 		for _, k := range s.Along {
 			if a, b := taskCounts[i], taskCounts[k]; a != b && s.List == nil {

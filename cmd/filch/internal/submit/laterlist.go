@@ -18,8 +18,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/jobfile"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/control"
-	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/internal/job/joblist"
 )
 
@@ -193,7 +193,7 @@ func (r *listRecipe) expand(text []byte) (s control.Submission, err error) {
 			return s, err
 		case in.Template.Skips(row):
 			continue
-		case all.Len() == home.MaxTasks:
+		case all.Len() == defaults.MaxJobTasks:
 			return s, errTooManyInputs
 		}
 		line := in.Template.Line(row)

@@ -23,12 +23,12 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/carry/folder"
 	"github.com/filchsched/filch/internal/command/proc"
 	"github.com/filchsched/filch/internal/control"
 	"github.com/filchsched/filch/internal/job/copies/succession"
 	"github.com/filchsched/filch/internal/job/fit"
-	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/internal/job/jobspec"
 )
 
@@ -385,7 +385,7 @@ func (o *submitOptions) parseTakeoverAfter() (seconds float64, err error) {
 var (
 	errSlotNumber    = errors.New("{%} (the slot number) cannot be used in a submitted job, because only a foreground \"filch run\" has job slots: remove it from the command")
 	errNoInputs      = errors.New("there are no inputs, so there is nothing to run")
-	errTooManyInputs = fmt.Errorf("there are more than %d inputs: submit them as several jobs", home.MaxTasks)
+	errTooManyInputs = fmt.Errorf("there are more than %d inputs: submit them as several jobs", defaults.MaxJobTasks)
 )
 
 // setCommands sets the tasks of s: either the command as it stands, or one command for each input. It writes hints for
@@ -457,7 +457,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 			return err
 		case t.Skips(row):
 			continue
-		case all.Len() == home.MaxTasks:
+		case all.Len() == defaults.MaxJobTasks:
 			return errTooManyInputs
 		}
 		if err := errors.Join(files.AddRowPaths(row, &o.fileChoice), addResults(s, results, row), checkpoints.AddTo(s, row)); err != nil {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/inputs"
+	"github.com/filchsched/filch/internal/base/defaults"
 	"github.com/filchsched/filch/internal/control"
-	"github.com/filchsched/filch/internal/job/home"
 	"github.com/filchsched/filch/node"
 )
 
@@ -44,7 +44,7 @@ func TestManyInputsShareAFewTemplates(t *testing.T) {
 
 func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
 	var file strings.Builder
-	for i := range home.MaxJobs + 1 {
+	for i := range defaults.MaxNodeJobs + 1 {
 		fmt.Fprintf(&file, "[[task]]\nid = \"t%d\"\nrun = \"true\"\n", i)
 	}
 	o := submitOptions{jobFile: "-"}
