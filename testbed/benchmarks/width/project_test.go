@@ -105,6 +105,24 @@ func words(random *rand.Rand, n int, write func(path, text string)) {
 	write("words", text.String())
 }
 
+// echoModule is a WebAssembly program that prints its name and its arguments, each followed by a NUL.
+const echoModule = "\x00asm\x01\x00\x00\x00" +
+	"\x01\x12\x03\x60\x02\x7f\x7f\x01\x7f\x60\x04\x7f\x7f\x7f\x7f\x01\x7f\x60\x00\x00" + // types
+	"\x02\x6d\x03\x16wasi_snapshot_preview1\x0eargs_sizes_get\x00\x00" + // imports
+	"\x16wasi_snapshot_preview1\x08args_get\x00\x00\x16wasi_snapshot_preview1\x08fd_write\x00\x01" +
+	"\x03\x02\x01\x02\x05\x03\x01\x00\x01\x07\x13\x02\x06_start\x00\x03\x06memory\x02\x00" + // function, memory, exports
+	"\x0a\x24\x01\x22\x00" + // code
+	"\x41\x00\x41\x0c\x10\x00\x1a" + // args_sizes_get(0, 12)
+	"\x41\x10\x41\x30\x10\x01\x1a" + // args_get(16, 48)
+	"\x41\x08\x41\x30\x36\x02\x00" + // store 48 at address 8
+	"\x41\x01\x41\x08\x41\x01\x41\x00\x10\x02\x1a\x0b" // fd_write(1, 8, 1, 0)
+
+// wordsAndWebAssembly draws the file "words", and adds echoModule as "echo.wasm".
+func wordsAndWebAssembly(random *rand.Rand, n int, write func(path, text string)) {
+	words(random, n, write)
+	write("echo.wasm", echoModule)
+}
+
 // longLine draws the file "line", a single line of n kilobytes.
 func longLine(random *rand.Rand, n int, write func(path, text string)) {
 	write("line", letters(random, 1000*n)+"\n")

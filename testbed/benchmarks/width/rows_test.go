@@ -39,6 +39,18 @@ var rows = []row{
 	{name: "run-resume", size: 20_000, cluster: noNodes, input: words,
 		filch:    writeJobLog + `filch run -k --joblog log --resume /bin/echo <words`,
 		baseline: writeJobLog + `awk 'NR == FNR { done[$1]; next } !(FNR in done)' log words | xargs -n1 /bin/echo`},
+	{name: "run-each", size: 100, input: words,
+		filch:    `filch run --each /bin/echo :::: words | awk '{ print $NF }' | sort`,
+		baseline: `cat words words | xargs -P2 -n1 /bin/echo | sort`},
+	{name: "run-long-template", size: 400, cluster: noNodes, input: words,
+		filch:    `head -200 words | filch run -k /bin/echo $(seq -f '%g/{.}' "$N")`,
+		baseline: `head -200 words | xargs -I{} /bin/echo $(seq -f '%g/{}' "$N")`},
+	{name: "run-webassembly", size: 100, input: wordsAndWebAssembly,
+		filch:    `chmod +x echo.wasm; filch run --carry --on n1 -k ./echo.wasm <words | tr '\0' '\n' | grep -v wasm$`,
+		baseline: `xargs -n1 /bin/echo <words`},
+	{name: "run-checkpoint", size: 200, input: words, // the first attempt saves N files and fails, and the second reads them
+		filch:    resumableScript + `filch run --on n1 --retries 2 --checkpoint out/state sh ::: resumable.sh`,
+		baseline: resumableScript + `sh resumable.sh || sh resumable.sh`},
 
 	// filch exec
 	{name: "exec-stream", size: 5000, input: longLine,
@@ -94,6 +106,20 @@ var rows = []row{
 	{name: "submit-gangs", size: 40, input: words,
 		filch:    `cat words words | filch submit --anywhere --gang 2 -a - /bin/echo | xargs filch attach -k`,
 		baseline: `cat words words | xargs -n1 /bin/echo`},
+	{name: "submit-copies", size: 200, input: words,
+		filch:    `filch attach -k "$(filch submit --anywhere --copies 1 /bin/echo :::: words)"`,
+		baseline: `xargs -n1 /bin/echo <words`},
+	{name: "submit-update", size: 100, input: words, // N waiting jobs are updated, listed and cancelled
+		filch: `sed 's/.*/[[task]]\nid = "&"\nrun = "echo &"/' words >jobs.toml; jobs=$(filch submit --at +1h --file jobs.toml)
+			filch update --nice 5 $jobs >&2
+			filch jobs -o json | jq -r '.. | objects | select(.nice == 5 and .ended == null) | .name' | sort; filch cancel $jobs >&2`,
+		baseline: `jq -R '{name: ., nice: 0}' words | jq '.nice = 5' | jq -r .name | sort`},
+	{name: "submit-list-tasks", size: 5000, input: words,
+		filch:    `filch jobs -o json "$(filch submit --at +1h /bin/echo :::: words)" | jq -r '.. | objects | select(has("index")) | .runs'`,
+		baseline: `jq -Rn '{page: [inputs | {index: 0, runs: "/bin/echo \(.)"}]}' words | jq -r '.. | objects | select(has("index")) | .runs'`},
+	{name: "submit-long-log", size: 300_000, input: words,
+		filch:    `job=$(filch submit --carry --on n1 cat words); filch logs -f "$job" | cksum; filch logs "$job" | cksum`,
+		baseline: `cat words | tee log | cksum; cat log | cksum`},
 	{name: "home-tree", size: 400, cluster: cluster{smallSystem: true}, input: bushyTree,
 		filch:    `job=$(filch submit --carry --home n1 --on n1 cp -r in out/); filch wait "$job" >&2; filch fetch "$job" >&2`,
 		baseline: `rsync -r in out/`},
@@ -135,6 +161,9 @@ var rows = []row{
 		filch: api + `job=$(jq -Rn '{anywhere: true, at: "2100-01-01T00:00:00Z", commands: [inputs | {argv: ["echo", .]}]}' words | api jobs -d @- | jq -r .id)
 			for from in $(seq 0 1000 $((N - 1))); do api "jobs/$job?limit=1000&from=$from"; done | jq -r '.page[].runs'`,
 		baseline: `jq -Rn '{commands: [inputs | {argv: ["echo", .]}]}' words | jq -r '.commands[].argv | join(" ")'`},
+	{name: "api-watchers", size: 100, // N clients stay connected until each has seen the members
+		filch:    watchers(`socket.socket(socket.AF_UNIX)`, `client.connect(os.environ["FILCH_SOCKET"]); client.sendall(b"GET /v1/watch HTTP/1.0\r\n\r\n")`),
+		baseline: watchers(`socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)`, `client.bind(""); client.sendto(b"synced\n", client.getsockname())`)},
 
 	// Python
 	python("python-map", 2000, words, `print(list(pool.map(str.upper, words())))`, ""),
@@ -149,6 +178,7 @@ var rows = []row{
 
 	// Go
 	golang("map", 10_000),
+	golang("map-slices", 100),
 	golang("callers", 2000),
 	golang("chain", 500),
 	golang("deep-recursion", 5000),
@@ -162,6 +192,21 @@ var rows = []row{
 const writeJobLog = `awk -v OFS='\t' 'NR == 1 { print "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand" }
 	NR % 1000 { print NR, ":", 1700000000, 0.001, 0, 0, 0, 0, "/bin/echo " $0 }' words >log
 `
+
+// resumableScript begins a script. It writes a program that fails after saving a file for each word, unless these exist.
+const resumableScript = `echo 'test -d out/state || { mkdir out/state; split -l1 -a4 words out/state/; exit 1; }; cat out/state/*' >resumable.sh
+`
+
+// watchers returns a script that creates N sockets with one Python expression, and asks for events with a statement about
+// each client. It then prints how many have received the event "synced".
+func watchers(create, ask string) string {
+	return `ulimit -n "$(ulimit -Hn)"; python3 - <<'END'
+import os, socket
+clients = [` + create + ` for _ in range(int(os.environ["N"]))]
+for client in clients: ` + ask + `
+print(sum(any("synced" in line for line in client.makefile()) for client in clients))
+END`
+}
 
 // api begins a script. It defines a function that requests a route of n0, and passes its other arguments to curl.
 const api = `api() { curl -sS --fail-with-body --unix-socket "$FILCH_SOCKET" "http://filch/v1/$1" "${@:2}"; }

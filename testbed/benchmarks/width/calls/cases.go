@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
+	"encoding/gob"
 	"errors"
 	"hash/crc32"
 	"io"
+	"iter"
 	"math/rand/v2"
 	"os"
 	"sync"
@@ -27,6 +29,7 @@ type benchmarkCase struct {
 
 var cases = map[string]benchmarkCase{
 	"map":            {filch: mapOnPeer, baseline: goroutineForEach},
+	"map-slices":     {filch: mapSlicesOnPeer, baseline: slicesOverPipe},
 	"callers":        {filch: callAtOnce, baseline: goroutineForEach},
 	"chain":          {filch: chainOnPeer, baseline: chainOfGoroutines},
 	"deep-recursion": {filch: recurseDeeply, baseline: chainOfGoroutines},
@@ -52,6 +55,64 @@ func ordered(results []uint64) (checksum uint64) {
 func mapOnPeer(ctx context.Context, n *node.Node, values []uint64) (uint64, error) {
 	results, err := mixCall.MapSlice(ctx, n, values, node.At(peerName))
 	return ordered(results), err
+}
+
+// sliceLength is the number of elements in each argument of mapSlicesOnPeer.
+const sliceLength = 10_000
+
+var orderedCall = node.Define("ordered", func(_ context.Context, slice []uint64) (uint64, error) { return ordered(slice), nil })
+
+// slicesOf yields a large slice for each value. It reuses one buffer, as a reader of a stream would.
+func slicesOf(values []uint64) iter.Seq[[]uint64] {
+	return func(yield func([]uint64) bool) {
+		slice := make([]uint64, sliceLength)
+		for _, value := range values {
+			for i := range slice {
+				slice[i] = mix(value + uint64(i))
+			}
+			if !yield(slice) {
+				return
+			}
+		}
+	}
+}
+
+func mapSlicesOnPeer(ctx context.Context, n *node.Node, values []uint64) (uint64, error) {
+	var results []uint64
+	for outcome := range orderedCall.Map(ctx, n, slicesOf(values), node.At(peerName)) {
+		if outcome.Err != nil {
+			return 0, outcome.Err
+		}
+		results = append(results, outcome.Value)
+	}
+	return ordered(results), nil
+}
+
+// slicesOverPipe sends each slice to another goroutine, encoded with gob.
+func slicesOverPipe(values []uint64) (uint64, error) {
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return 0, err
+	}
+	defer reader.Close()
+	go func() {
+		defer writer.Close() // the reader then fails if slices are missing
+		encoder := gob.NewEncoder(writer)
+		for slice := range slicesOf(values) {
+			if encoder.Encode(slice) != nil {
+				return
+			}
+		}
+	}()
+	decoder, results := gob.NewDecoder(reader), make([]uint64, len(values))
+	for i := range results {
+		var slice []uint64
+		if err := decoder.Decode(&slice); err != nil {
+			return 0, err
+		}
+		results[i] = ordered(slice)
+	}
+	return ordered(results), nil
 }
 
 func callAtOnce(ctx context.Context, n *node.Node, values []uint64) (uint64, error) {
