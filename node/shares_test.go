@@ -82,7 +82,7 @@ func TestAJobShowsItsShareAndTheJobAheadOfIt(t *testing.T) {
 	behind := "job first (" + n.api.FormatReasons(first.ID.String()) + ")"
 	want := control.Share{FairCores: 1, Behind: behind, BehindJob: first.ID.String()}
 	v := awaitShare(t, n, second, shareIs(want))
-	if !strings.HasPrefix(v.Waits, "behind "+behind+"; cores: ") || !strings.Contains(v.Waits, " of 2 on this node in use") {
+	if !strings.HasPrefix(v.Waits, "behind "+behind+"; cores: ") || !strings.Contains(v.Waits, " of 2 on ") {
 		t.Errorf("the second job waits for %q", v.Waits)
 	}
 	awaitShare(t, n, first, shareIs(control.Share{Cores: 2, FairCores: 1}))

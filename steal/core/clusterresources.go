@@ -80,7 +80,7 @@ func (c *Core) clusterResourceWaitReason(j *job) string {
 		return ""
 	}
 	if c.step.Now < c.leases.StartTime()+LeaseTTL {
-		return fmt.Sprintf("this node has just started, and resources that it assigned earlier may stay in use for %v", LeaseTTL)
+		return fmt.Sprintf("%s has just started, and resources that it assigned earlier may stay in use for %v", c.machine.OwnName(), LeaseTTL)
 	}
 	for _, need := range j.terms.Needs.ClusterWide() {
 		l := c.clusterResourceLines[need.Name]

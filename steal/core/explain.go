@@ -59,7 +59,7 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 			s.Waits = []string{why}
 		}
 	case lease.NeedsOtherNode:
-		s.Waits = []string{"the task could not start on this node and needs another one", c.notStolenReason(id)}
+		s.Waits = []string{"the task could not start on " + c.machine.OwnName() + " and needs another node", c.notStolenReason(id)}
 	}
 	return s
 }
@@ -90,7 +90,7 @@ func (c *Core) explainHeld(s *Story) {
 				s.Attempts[len(s.Attempts)-1].State = "ready, and waits for the others of its gang"
 			}
 			if q.State == ClaimRunning && h.terms.NeedsFencing() && !q.HasLease(c.step.Now) {
-				s.Waits = append(s.Waits, "the command is stopped, because this node has no valid lease from the task's home node")
+				s.Waits = append(s.Waits, "the command is stopped, because "+c.machine.OwnName()+" has no valid lease from the task's home node")
 			}
 			if q.State == ClaimUnstarted {
 				s.Waits = append(s.Waits, c.heldWaitReasons(h, q)...)
@@ -103,7 +103,7 @@ func (c *Core) explainHeld(s *Story) {
 func (c *Core) heldWaitReasons(h *heldJob, q lease.Slot) (why []string) {
 	switch {
 	case !q.HasLease(c.step.Now):
-		why = append(why, "this node has no valid lease from the task's home node")
+		why = append(why, c.machine.OwnName()+" has no valid lease from the task's home node")
 	case q.NeedsPermission():
 		why = append(why, "a node was lost while it had this task, so the home node must first record the new start")
 	default:
@@ -126,11 +126,11 @@ func (c *Core) jobWaitReasons(j *job) (why []string, beginsWithExclusion bool) {
 		why = append(why, fmt.Sprintf("the job waits up to %v for a preferred node: %s", preferenceTimeout, wish))
 	}
 	if j.failures.avoidsLocalNode {
-		return []string{describeExclusion(cause.CannotStartJob), c.notStolenReason(j.id)}, true
+		return []string{c.describeExclusion(cause.CannotStartJob), c.notStolenReason(j.id)}, true
 	}
 	local, isExcluded := c.localWaitReasons(&j.terms, j.tenant)
 	if !isExcluded && c.waitsForLargerMachine(j) {
-		local, isExcluded = []string{describeExclusion(tooFewCores)}, true
+		local, isExcluded = []string{c.describeExclusion(tooFewCores)}, true
 	}
 	return append(append(why, local...), cmp.Or(c.remoteWaitReason(j), c.PassedOver(j.id), c.notStolenReason(j.id))), isExcluded && len(why) == 0
 }
@@ -180,12 +180,14 @@ func (c *Core) localWaitReasons(t *Terms, x *local.Tenant) (why []string, isExcl
 		bar = cause.Cordoned
 	}
 	if bar != cause.None {
-		return []string{describeExclusion(bar)}, true
+		return []string{c.describeExclusion(bar)}, true
 	}
-	return c.machine.NoRoomReasons(t, x, "this node"), false
+	return c.machine.NoRoomReasons(t, x, c.machine.OwnName()), false
 }
 
-func describeExclusion(why cause.Cause) string { return "this node cannot run it: " + why.String() }
+func (c *Core) describeExclusion(why cause.Cause) string {
+	return c.machine.OwnName() + " cannot run it: " + why.String()
+}
 
 // describeLimitLine returns the end of a sentence that names the jobs which stand in the way of j under a limit. l may
 // be nil.
@@ -198,7 +200,7 @@ func (c *Core) describeLimitLine(l *limitLine, j *job) (text string) {
 			}
 		}
 	}
-	if holders := c.machine.DescribeHolders(by); holders != "" {
+	if holders := c.machine.DescribeHolders(by, j.id); holders != "" {
 		text = ", held by " + holders
 	}
 	if l.reservedAgainst(j) > 0 {

@@ -58,10 +58,10 @@ func TestAHolderExplainsWhyATaskWaits(t *testing.T) {
 	w, _ := LentOn(t, task.KindFunc)
 	id := w.Nodes["home"].Jobs()[0].ID
 	s := w.Nodes["middle"].ExplainTask(id, 2)
-	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by " + id.String(), "no other node is asking for work"}) {
+	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by this job's other tasks", "no other node is asking for work"}) {
 		s = w.Nodes["thief"].ExplainTask(id, 2)
 	}
-	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by " + id.String(), "no other node is asking for work"}) {
+	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by this job's other tasks", "no other node is asking for work"}) {
 		t.Errorf("%q", s.Waits)
 	}
 	if s := w.Nodes["middle"].ExplainTask(id, 0); len(s.Waits) > 0 || s.Attempts[0].State != "running" {

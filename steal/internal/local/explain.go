@@ -34,7 +34,7 @@ func (m *Machine) NoRoomReasons(t *proto.Terms, x *Tenant, node string) []string
 		r := m.blockingReserver(t)
 		return []string{fmt.Sprintf("%s is reserving freed resources for a task of job %v, which needs %v", node, m.JobName(r.jobID), r.terms.Needs)}
 	case !m.Fits(t):
-		return []string{m.describeResourceUse(m.lackingResource(t, 1, ResCores), node)}
+		return []string{m.describeResourceUse(m.lackingResource(t, 1, ResCores), x, node)}
 	case x != nil && x.isBehindWideTask:
 		return []string{node + " is reserving freed resources for a larger task that is ahead in line"}
 	}
@@ -56,13 +56,14 @@ func (m *Machine) describeBlockingCeiling(g *fair.Group, x *Tenant, node string)
 				by[r.tenant.jobID] += m.resourceNeed(r.tenant.terms, k)
 			}
 		}
-		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on %s is %s, held by %s", name, g.Name(), FormatAmount(name, task.Amount(g.Held(k))), node, has, m.DescribeHolders(by))
+		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on %s is %s, held by %s", name, g.Name(), FormatAmount(name, task.Amount(g.Held(k))), node, has, m.DescribeHolders(by, x.jobID))
 	}
 	return fmt.Sprintf("the room under the ceiling of tenant %s on %s is reserved for another job", g.Name(), node)
 }
 
-// describeResourceUse describes how much of resource k is in use on this node, and which job holds most of it.
-func (m *Machine) describeResourceUse(k int, node string) string {
+// describeResourceUse describes how much of resource k is in use on this node, and which job holds most of it. x is the
+// tenant that waits for it, or nil.
+func (m *Machine) describeResourceUse(k int, x *Tenant, node string) string {
 	r := &m.resources[k]
 	used, has := r.used.String(), r.capacity.String()
 	switch k {
@@ -86,14 +87,19 @@ func (m *Machine) describeResourceUse(k int, node string) string {
 		by[room.tenant.jobID] += m.resourceNeed(room.tenant.terms, k)
 	}
 	text := fmt.Sprintf("%s: %s of %s on %s in use", r.name, used, has, node)
-	if holders := m.DescribeHolders(by); holders != "" {
+	var waiting proto.JobID
+	if x != nil {
+		waiting = x.jobID
+	}
+	if holders := m.DescribeHolders(by, waiting); holders != "" {
 		text += " by " + holders
 	}
 	return text
 }
 
 // DescribeHolders names the job that holds the largest amount, and counts the others. It returns "" if none holds any.
-func (m *Machine) DescribeHolders(by map[proto.JobID]task.Amount) string {
+// waiting is the job that the text is about.
+func (m *Machine) DescribeHolders(by map[proto.JobID]task.Amount, waiting proto.JobID) string {
 	maps.DeleteFunc(by, func(_ proto.JobID, n task.Amount) bool { return n == 0 })
 	if len(by) == 0 {
 		return ""
@@ -102,13 +108,22 @@ func (m *Machine) DescribeHolders(by map[proto.JobID]task.Amount) string {
 		return cmp.Or(cmp.Compare(by[b], by[a]), cmp.Compare(a.Home, b.Home), cmp.Compare(a.Seq, b.Seq))
 	})
 	text := m.JobName(most)
-	if as := m.tenantPathOf(most); as != "" {
+	if most == waiting {
+		text = "this job's other tasks"
+	} else if as := m.tenantPathOf(most); as != "" {
 		text = as + ", " + text
 	}
 	if len(by) > 1 {
 		text += fmt.Sprintf(" and %d more", len(by)-1)
 	}
 	return text
+}
+
+// OwnName returns the name of this node for explanations, which are also read on other nodes. Outside a cluster there is
+// no name, and it returns "this node".
+func (m *Machine) OwnName() string {
+	self, _ := m.Cluster.Find(m.Config.ID)
+	return cmp.Or(self.Name, "this node")
 }
 
 // JobName returns the ID of a job as users write it, with the name of its home node.

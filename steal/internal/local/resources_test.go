@@ -21,7 +21,7 @@ func TestATaskThatWaitsForADeviceKeepsNoCoreIdle(t *testing.T) {
 		t.Fatalf("%d run with 2 devices", n)
 	}
 	node := w.Nodes["node"]
-	if text := strings.Join(node.Explain(node.Jobs()[0].ID, 4), "\n"); !strings.Contains(text, "gpu: 2 of 2 on this node in use by node/1.1") {
+	if text := strings.Join(node.Explain(node.Jobs()[0].ID, 4), "\n"); !strings.Contains(text, "gpu: 2 of 2 on this node in use by this job's other tasks") {
 		t.Errorf("explain does not tell what it waits for:\n%s", text)
 	}
 	first := w.Runs["node"][0]

@@ -166,5 +166,5 @@ func (m *Machine) DescribeScheduled(x *Tenant) string {
 	if x == nil || x.startsAt == 0 || m.reservedTaskCount(x) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; this node reserves room for %d of them by then", m.reservedTaskCount(x))
+	return fmt.Sprintf("; %s reserves room for %d of them by then", m.OwnName(), m.reservedTaskCount(x))
 }
