@@ -100,6 +100,9 @@ filch reports the progress of each job with these words:
 				if err := writeCancelResult(c.OutOrStdout(), link.label, a, output, len(links) > 1 || len(args) > 1); err != nil {
 					return err
 				}
+				if a.AlreadyFinished && !discard {
+					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: %s had already finished, so nothing was cancelled\n", link.label)
+				}
 				if link.job.NodeDirs && link.job.Ended == nil {
 					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: the files of stopped commands stay on their nodes until the home node has set them aside: \"filch jobs %s\" then shows where they are\n", link.jobDisplayName)
 				}

@@ -28,8 +28,8 @@ by the job's directory and flags, and the reason why it waits.
 
 A job is usually running, done, failed or cancelled. It has failed if all its tasks have finished and at least one
 of them failed. On a terminal, a job of which no task runs is shown as waiting; for scripts and --state it is
-running. A task is waiting, running, done, failed or cancelled; "filch explain" shows why a task is
-waiting.
+running. Likewise, a job that waits for the time of --at is shown as scheduled, but its state is paused.
+A task is waiting, running, done, failed or cancelled; "filch explain" shows why a task is waiting.
 
   TIME  how long the command ran, or has been running
   EXIT  the exit code, or 128+N if signal N killed the command
@@ -311,6 +311,9 @@ func readTasks(ctx context.Context, c *control.Client, job selector.Job, states 
 		page, err := c.Job(ctx, job.ID, from, min(cli.TasksPerPage, max(1, last-from+1)))
 		if err != nil {
 			return all, job.WithHomeName(err)
+		}
+		if err := checkTasksExist(job, wanted, page.Tasks, "jobs"); err != nil {
+			return all, err
 		}
 		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.Matches(t.State) })...)
 		if all = page; all.Next == 0 || all.Next > last {

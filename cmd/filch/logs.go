@@ -179,6 +179,14 @@ func parseTasks(p selector.Job, verb string) (tasks control.Tasks, err error) {
 	return tasks, nil
 }
 
+// checkTasksExist returns an error if tasks, which were parsed from job, go beyond the job's count of tasks.
+func checkTasksExist(job selector.Job, tasks control.Tasks, count int, verb string) error {
+	if len(tasks) > 0 && tasks[len(tasks)-1].Last >= count {
+		return fmt.Errorf("%s: job %s has only tasks 0 to %d, but you asked for %s", verb, job.Name, count-1, job.Tasks)
+	}
+	return nil
+}
+
 // print prints the output that a job's tasks have written so far. If follow is set, it continues until the tasks have
 // finished. It returns the number of tasks that did not succeed.
 func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb string, job selector.Job, follow bool) (failed int64, err error) {
@@ -194,8 +202,8 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	if err != nil {
 		return 0, err
 	}
-	if last := link.job.Tasks - 1; len(tasks) > 0 && tasks[len(tasks)-1].Last > last {
-		return 0, fmt.Errorf("%s: job %s has only tasks 0 to %d, but you asked for %s", verb, job.Name, last, job.Tasks)
+	if err := checkTasksExist(job, tasks, link.job.Tasks, verb); err != nil {
+		return 0, err
 	}
 	s := cli.NewStopper(ctx)
 	s.HandleSignals(false, false, io.Discard)

@@ -29,7 +29,7 @@ func (b *Browser) Steers() bool { return b.canModify }
 var webPageReadPaths = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
 
 // webPageJobActions lists the actions that the page of "filch web" may apply to a job.
-var webPageJobActions = []string{"cancel", "continue", "retry"}
+var webPageJobActions = []string{"cancel", cancelTasksVerb, "continue", "retry", updateVerb}
 
 // Check returns an error if an API request, of any method, must be refused, or nil if it may be sent to the node.
 func (b *Browser) Check(r *http.Request) *Error {

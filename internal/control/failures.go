@@ -10,7 +10,7 @@ import (
 )
 
 // This file reports the failures of the last day. Failed jobs and runs are recorded by their home nodes, and lost nodes
-// are recorded by every member.
+// are recorded by every member. A node also records its own crashes, which may be too short for the others to notice.
 
 // RecentPeriod is how far back nodes report failures and the work that they have run.
 const RecentPeriod = 24 * time.Hour
@@ -29,7 +29,7 @@ const (
 type Failures struct {
 	Jobs    []FailedJob `json:"jobs"`    // latest failure first
 	More    int         `json:"more"`    // failed jobs beyond the latest 100 per home and 500 in total
-	Lost    []LostNode  `json:"lost"`    // nodes that the queried node saw vanish, latest first
+	Lost    []LostNode  `json:"lost"`    // nodes that vanished or crashed, latest first
 	Silent  []Silent    `json:"silent"`  // home nodes that did not respond
 	Unasked int         `json:"unasked"` // members that may have failures, beyond the 64 that are queried
 }
@@ -57,6 +57,9 @@ type LostNode struct {
 	NodeID string     `json:"node_id"`
 	At     time.Time  `json:"at"`   // when the node was declared failed
 	Back   *time.Time `json:"back"` // when the node returned; nil if it has not
+	// Crashed reports that the queried node did not miss the node, but that the node has itself reported a start after a
+	// crash. At and Back are then both the time of that start.
+	Crashed bool `json:"crashed,omitempty"`
 	// Jobs lists up to four jobs that the node last announced as their home: unfinished jobs (JobRunning), newest
 	// first, and then failed jobs (JobFailed). Only ID, Name, State, Tasks, Done and Failed are set. The list is empty
 	// once the node is back and can report its jobs itself.
@@ -68,6 +71,8 @@ type LostNode struct {
 type HomeFailures struct {
 	Jobs  []FailedJob `json:"jobs"`
 	Older []int64     `json:"older,omitempty"` // time of the last failure of each omitted job, in Unix seconds
+	// Crashes has an entry for each recent start of the node after a crash.
+	Crashes []LostNode `json:"crashes,omitempty"`
 }
 
 // memberFailures holds the other members' responses to GET /v1/failures.
@@ -93,7 +98,10 @@ func (s *Server) handleFailures(w http.ResponseWriter, r *http.Request) error {
 		return s.queryFailures(context.WithoutCancel(r.Context())) // the result is cached for other viewers
 	})
 	all := Failures{Jobs: []FailedJob{}, Lost: []LostNode{}, Silent: others.unresponsive, Unasked: others.unqueried}
+	_, lost := s.backend.Roster()
+	var crashes []LostNode
 	for _, home := range append([]HomeFailures{own}, others.homes...) {
+		crashes = append(crashes, home.Crashes...)
 		for _, j := range home.Jobs {
 			if !j.Last.Before(since) {
 				all.Jobs = append(all.Jobs, j)
@@ -108,8 +116,7 @@ func (s *Server) handleFailures(w http.ResponseWriter, r *http.Request) error {
 	slices.SortFunc(all.Jobs, func(a, b FailedJob) int { return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.ID, b.ID)) })
 	all.More += max(0, len(all.Jobs)-maxFailedJobs)
 	all.Jobs = all.Jobs[:min(len(all.Jobs), maxFailedJobs)]
-	_, lost := s.backend.Roster()
-	for _, l := range slices.Backward(lost) {
+	for _, l := range slices.Backward(withUnnoticedCrashes(lost, crashes)) {
 		if !cmp.Or(l.Back, &l.At).Before(since) {
 			all.Lost = append(all.Lost, l)
 		}
@@ -123,6 +130,24 @@ func (s *Server) handleFailures(w http.ResponseWriter, r *http.Request) error {
 	all.Silent = slices.Clone(all.Silent) // the cached slice is shared with other viewers
 	sortSilent(all.Silent)
 	return writeJSON(w, all, nil)
+}
+
+// sameRestartWithin is how much the times may differ at which a node has restarted, and at which another saw it return.
+const sameRestartWithin = time.Minute
+
+// withUnnoticedCrashes returns the lost nodes, together with the crashes that are not among them, oldest first.
+func withUnnoticedCrashes(lost, crashes []LostNode) []LostNode {
+	all := slices.Clone(lost)
+	for _, crash := range crashes {
+		isSame := func(l LostNode) bool {
+			return l.NodeID == crash.NodeID && l.Back != nil && l.Back.Sub(crash.At).Abs() < sameRestartWithin
+		}
+		if !slices.ContainsFunc(lost, isSame) {
+			all = append(all, crash)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b LostNode) int { return a.At.Compare(b.At) })
+	return all
 }
 
 // maxFailedJobs is the maximum number of jobs in a response to GET /v1/failures.
@@ -148,7 +173,12 @@ func (s *Server) queryFailures(ctx context.Context) memberFailures {
 		return m.Self || !m.isPresent() && (m.State != StateLeft || failureLikelihood(&m) < 3)
 	})
 	if len(members) > maxMembersToQueryAll {
-		members = slices.DeleteFunc(members, func(m Member) bool { return failureLikelihood(&m) == 0 })
+		known, _ := s.backend.Roster()
+		mayHaveCrashed := make(map[string]bool)
+		for _, m := range known {
+			mayHaveCrashed[m.ID] = time.Since(m.Restarted) < RecentPeriod
+		}
+		members = slices.DeleteFunc(members, func(m Member) bool { return failureLikelihood(&m) == 0 && !mayHaveCrashed[m.ID] })
 		slices.SortStableFunc(members, func(a, b Member) int { return failureLikelihood(&b) - failureLikelihood(&a) })
 	}
 	all := memberFailures{unresponsive: []Silent{}, unqueried: max(0, len(members)-maxQueriedMembers)}

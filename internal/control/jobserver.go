@@ -244,7 +244,7 @@ func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	d, err := s.taskPage(r.Context(), id, from, most, q.Get("state"))
+	d, err := s.taskPage(r.Context(), id, from, most, q.Get("state"), q.Get("find"))
 	return writeJSON(w, d, err)
 }
 

@@ -151,6 +151,10 @@ type Job struct {
 	Done      int    `json:"done"`
 	Failed    int    `json:"failed"`
 	Cancelled int    `json:"cancelled"`
+	// Recovered counts those of the Failed tasks that have since succeeded in a retry.
+	Recovered int `json:"recovered,omitempty"`
+	// RetryOf is the ID of the job of which this job retries tasks, if any.
+	RetryOf string `json:"retry_of,omitempty"`
 	// Running is the home node's estimate of the number of running tasks. It assumes that a peer runs the tasks that it
 	// holds, up to its number of cores.
 	Running int `json:"running,omitempty"`
@@ -271,7 +275,7 @@ type Task struct {
 	Index    int    `json:"index"`
 	Runs     string `json:"runs"` // the command
 	State    string `json:"state"`
-	Exit     *int   `json:"exit"` // exit code; nil without an outcome; 128+n for signal n
+	Exit     *int   `json:"exit"` // exit code; nil if unfinished or cancelled; 128+n for signal n
 	Reason   string `json:"reason,omitempty"`
 	Host     string `json:"host"` // name of the executing node, if any
 	HostID   string `json:"host_id"`
@@ -305,6 +309,8 @@ type JobDetail struct {
 	Job
 	Page []Task `json:"page"`
 	Next int    `json:"next"`
+	// Retries has the IDs of the jobs that retry tasks of this job, oldest first.
+	Retries []string `json:"retries,omitempty"`
 
 	// The remaining fields are set only if the request asks for tasks.
 
@@ -330,6 +336,8 @@ type Cancelled struct {
 	// Unconfirmed names the nodes that vanished while they held tasks of the job.
 	Unconfirmed []string `json:"unconfirmed"`
 	Unknown     bool     `json:"unknown"` // a task may still be running on an unidentified node
+	// AlreadyFinished reports that nothing was cancelled, because the job or the selected tasks had finished.
+	AlreadyFinished bool `json:"already_finished,omitempty"`
 
 	ResultsDeleted int `json:"results_deleted,omitempty"` // tasks that lost their unfetched results
 	ResultsHeld    int `json:"results_held,omitempty"`    // see Job.ResultsHeld

@@ -32,6 +32,10 @@ type Acquaintance struct {
 	Gone time.Time `json:"gone,omitzero"` // when the node left or failed; zero while it is a member
 	// Clean reports that the member left gracefully and had no failures to report at that time.
 	Clean bool `json:"clean,omitempty"`
+	// Incarnation is the member's start number while it is present. Restarted is when that last changed although the
+	// member was not seen to leave or fail, which suggests a crash.
+	Incarnation uint64    `json:"-"`
+	Restarted   time.Time `json:"restarted,omitzero"`
 }
 
 // goneReason is the reason given in a Silent entry for a node that the gossip layer has forgotten.

@@ -29,7 +29,7 @@ func (fake) Usage(context.Context, time.Time, time.Time) (Usage, error) {
 
 func (fake) Roster() ([]Acquaintance, []LostNode) {
 	now := time.Now()
-	return []Acquaintance{{"m0", "m0", time.Time{}, false}, {"sold", "sold", now.Add(-48 * time.Hour), false}, {"ancient", "ancient", now.AddDate(0, 0, -40), false}},
+	return []Acquaintance{{ID: "m0", Name: "m0"}, {ID: "sold", Name: "sold", Gone: now.Add(-48 * time.Hour)}, {ID: "ancient", Name: "ancient", Gone: now.AddDate(0, 0, -40)}},
 		[]LostNode{{Node: "yesterday", At: now.Add(-25 * time.Hour)}, {Node: "back", At: now.Add(-2 * time.Hour), Back: new(now.Add(-90 * time.Minute))}}
 }
 
@@ -155,7 +155,8 @@ func (f forgetful) Roster() ([]Acquaintance, []LostNode) { return f.known, nil }
 func TestThePastNamesNodesThatGossipHasForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		evening := time.Now().Add(-6 * time.Hour)
-		h := NewServer(forgetful{newCrowd(1), []Acquaintance{{"a", "laptop", evening, false}, {"b", "clean", evening, true}, {"c", "sold", evening.Add(-24 * time.Hour), false}}}, nil).Handler(nil)
+		known := []Acquaintance{{ID: "a", Name: "laptop", Gone: evening}, {ID: "b", Name: "clean", Gone: evening, Clean: true}, {ID: "c", Name: "sold", Gone: evening.Add(-24 * time.Hour)}}
+		h := NewServer(forgetful{newCrowd(1), known}, nil).Handler(nil)
 		const laptop, clean = "{laptop " + goneReason + "}", "{clean " + goneReason + "}"
 		for got, want := range map[string]string{
 			fmt.Sprint("failures ", asks[Failures](t, h, failuresPath).Silent):                             "failures [" + laptop + "]",
@@ -168,4 +169,25 @@ func TestThePastNamesNodesThatGossipHasForgotten(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestACrashIsListedOnce, whether or not the queried node has missed the node.
+func TestACrashIsListedOnce(t *testing.T) {
+	first := time.Now()
+	second := first.Add(time.Hour)
+	lost := []LostNode{{NodeID: "a", At: second.Add(-time.Minute), Back: new(second.Add(time.Second))}}
+	all := withUnnoticedCrashes(lost, []LostNode{{NodeID: "a", At: first, Crashed: true}, {NodeID: "a", At: second, Crashed: true}, {NodeID: "b", At: second, Crashed: true}})
+	if len(all) != 3 || !all[0].At.Equal(first) || all[1].Crashed || all[2].NodeID != "b" {
+		t.Errorf("%+v", all)
+	}
+}
+
+// TestALargeClusterAsksANodeThatMayHaveCrashed, although its announcements show no failures.
+func TestALargeClusterAsksANodeThatMayHaveCrashed(t *testing.T) {
+	c := newCrowd(2 * maxMembersToQueryAll)
+	known := []Acquaintance{{ID: "m1"}, {ID: "m2", Restarted: time.Now()}, {ID: "m3", Restarted: time.Now().Add(-2 * RecentPeriod)}}
+	asks[Failures](t, NewServer(forgetful{c, known}, nil).Handler(nil), failuresPath)
+	if n := c.asked.Load(); n != 1 {
+		t.Errorf("%d members were asked", n)
+	}
 }

@@ -9,20 +9,21 @@ import (
 	"strings"
 )
 
-// maxScannedTasks limits how many tasks are scanned for one page that is filtered by state. The client continues from
+// maxScannedTasks limits how many tasks are scanned for one page that is filtered. The client continues from
 // the index where the scan stopped.
 const maxScannedTasks = 20 * maxPageSize
 
 // taskPage returns up to most tasks of a job, starting at index from. states is a comma-separated list of the task
-// states to include, or "" for all.
-func (s *Server) taskPage(ctx context.Context, id string, from, most int, states string) (JobDetail, error) {
+// states to include, or "" for all. find has the words that each task must match.
+func (s *Server) taskPage(ctx context.Context, id string, from, most int, states, find string) (JobDetail, error) {
 	wanted := strings.Split(states, ",")
 	for _, one := range wanted {
 		if states != "" && !slices.Contains([]string{TaskWaiting, TaskRunning, TaskDone, TaskFailed, TaskCancelled}, one) {
 			return JobDetail{}, badRequest("state: unknown task state %q", truncateForQuoting(one))
 		}
 	}
-	if states == "" || most == 0 {
+	words := strings.Fields(strings.ToLower(find))
+	if states == "" && len(words) == 0 || most == 0 {
 		return s.backend.Job(ctx, id, from, most)
 	}
 	found := []Task{}
@@ -36,7 +37,7 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 				d.Next = t.Index
 				break
 			}
-			if slices.Contains(wanted, t.State) {
+			if (states == "" || slices.Contains(wanted, t.State)) && t.matches(words) {
 				found = append(found, t)
 			}
 		}
@@ -47,8 +48,16 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 	}
 }
 
-// TasksIn is like Job, but returns only tasks in the given states. A page may be empty even though Next is not 0.
-func (c *Client) TasksIn(ctx context.Context, id string, from, most int, states []string) (JobDetail, error) {
-	q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}, "state": {strings.Join(states, ",")}}
+// matches reports whether each of the lower-case words is the task's index or state, or a part of its command, node or reason.
+func (t *Task) matches(words []string) bool {
+	return !slices.ContainsFunc(words, func(word string) bool {
+		return word != strconv.Itoa(t.Index) && word != t.State && !strings.Contains(strings.ToLower(t.Runs+" "+t.Host+" "+t.Reason), word)
+	})
+}
+
+// TasksIn is like Job, but returns only tasks that are in the given states and match the words in find. A page may be empty
+// even though Next is not 0.
+func (c *Client) TasksIn(ctx context.Context, id string, from, most int, states []string, find string) (JobDetail, error) {
+	q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}, "state": {strings.Join(states, ",")}, "find": {find}}
 	return callJobEndpoint[JobDetail](ctx, c, http.MethodGet, id, "", q)
 }

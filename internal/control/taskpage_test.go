@@ -30,7 +30,7 @@ func TestTasksInAStateAreFoundAtTheirHome(t *testing.T) {
 	s := NewServer(failing{n: 100_000}, nil)
 	found, requests := 0, 0
 	for from := 0; ; requests++ {
-		d, err := s.taskPage(t.Context(), "j", from, 7, "failed,cancelled")
+		d, err := s.taskPage(t.Context(), "j", from, 7, "failed,cancelled", "")
 		if err != nil || len(d.Page) > 7 {
 			t.Fatal(len(d.Page), err)
 		}
@@ -46,7 +46,7 @@ func TestTasksInAStateAreFoundAtTheirHome(t *testing.T) {
 	if found != 100 || requests < 14 {
 		t.Errorf("%d tasks by %d requests", found, requests)
 	}
-	if d, _ := s.taskPage(t.Context(), "j", 0, 5, "cancelled"); len(d.Page) != 0 || d.Next != maxScannedTasks {
+	if d, _ := s.taskPage(t.Context(), "j", 0, 5, "cancelled", ""); len(d.Page) != 0 || d.Next != maxScannedTasks {
 		t.Errorf("a search without a result ends at %d", d.Next)
 	}
 	w := httptest.NewRecorder()

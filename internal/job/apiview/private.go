@@ -40,7 +40,7 @@ func Redact(ctx context.Context, j *home.Job, v control.Job) control.Job {
 // NameAndCounts returns the fields of v that are visible to all users even if the job is private.
 func NameAndCounts(v control.Job) control.Job {
 	return control.Job{
-		ID: v.ID, Name: v.Name, Runs: v.Runs, Kind: v.Kind, State: v.State, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed, Cancelled: v.Cancelled,
+		ID: v.ID, Name: v.Name, Runs: v.Runs, Kind: v.Kind, State: v.State, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed, Recovered: v.Recovered, Cancelled: v.Cancelled,
 		Running: v.Running, LeftSeconds: v.LeftSeconds, LeftRange: v.LeftRange, Submitted: v.Submitted, Ended: v.Ended,
 		Share: v.Share,
 	}

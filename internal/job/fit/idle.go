@@ -70,6 +70,21 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 	return all
 }
 
+// Cordoned names the members that could run a job's tasks if all of them are cordoned. Otherwise it returns nothing.
+func Cordoned(t *core.Terms, members []control.Member) (names []string) {
+	for k := range members {
+		m := &members[k]
+		if why, _ := (jobMatcher{terms: t}).checkMember(m); why != 0 {
+			continue
+		}
+		if !m.Cordoned {
+			return nil
+		}
+		names = append(names, cmp.Or(m.Name, m.ID))
+	}
+	return names
+}
+
 // Hopeless returns an error if no member can run a job's tasks and a missing or unreadable directory is among the
 // reasons. It returns nil if a member can run them, or is down and might do so after it returns.
 func Hopeless(t *core.Terms, members []control.Member, lacks []core.Lack) error {

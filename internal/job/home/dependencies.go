@@ -67,6 +67,8 @@ type depGraph struct {
 	changed chan struct{} // closed when the graph next changes; nil while no caller waits
 	// stuckReasons caches the results of stuckReason until the graph changes, because each depends on a whole chain of jobs.
 	stuckReasons map[*depJob]string
+	// recoveredCounts likewise caches the results of Job.Recovered, which visits a job's outcomes.
+	recoveredCounts map[*depJob]int
 }
 
 // A depJob is a job in the dependency graph.
@@ -296,9 +298,9 @@ func (l *depGraph) tasksEnded(j *Job, s core.Span, done bool) {
 	l.notifyChange()
 }
 
-// notifyChange discards the cached reasons, and wakes the callers of Await. l.mu must be held.
+// notifyChange discards the cached results, and wakes the callers of Await. l.mu must be held.
 func (l *depGraph) notifyChange() {
-	l.stuckReasons = nil
+	l.stuckReasons, l.recoveredCounts = nil, nil
 	if l.changed != nil {
 		close(l.changed)
 		l.changed = nil

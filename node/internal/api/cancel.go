@@ -78,6 +78,7 @@ func (a *Backend) finishCancel(ctx context.Context, j *home.Job, c home.Cancelle
 	a.parts.Files.FinishCancel(j)
 	job := a.ViewJob(j)
 	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: job.ResultsDeleted, ResultsHeld: job.ResultsHeld}
+	v.AlreadyFinished = job.Ended != nil && !j.WasCancelled()
 	for _, p := range c.Unconfirmed {
 		v.Unconfirmed = append(v.Unconfirmed, a.members.NameOf(p))
 	}
@@ -100,10 +101,12 @@ func (a *Backend) CancelTasks(ctx context.Context, name string, tasks control.Ta
 	defer a.parts.LiveOutput.SaveForCancel(ctx, tasks, j)()
 	ctx, cancel := contextForCancelRequest(ctx)
 	defer cancel()
+	cancelledBefore := j.Counts().Cancelled
 	if err := j.CancelTasks(ctx, spans); err != nil {
 		return control.Cancelled{}, apierr.From(err)
 	}
 	answer := a.awaitStop(ctx, j, spans)
+	answer.AlreadyFinished = answer.Stopped && j.Counts().Cancelled == cancelledBefore
 	if answer.Stopped { // so that a retry can follow at once
 		a.parts.Files.AwaitTaskCheckpoints(ctx, j, tasks)
 	}

@@ -53,6 +53,10 @@ func (a *Backend) Failures(ctx context.Context) (control.HomeFailures, error) {
 		return control.HomeFailures{}, err
 	}
 	all := control.HomeFailures{Jobs: []control.FailedJob{}}
+	for _, at := range a.parts.Recorder.Crashes() {
+		at = apiview.ToCurrentClock(at)
+		all.Crashes = append(all.Crashes, control.LostNode{Node: a.node.Name, NodeID: a.parts.ID, At: at, Back: &at, Crashed: true, Jobs: []control.Job{}})
+	}
 	for _, j := range a.parts.Recorder.Failures(ctx) {
 		if j.View == nil {
 			all.Older = append(all.Older, j.Last.Unix())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/base/cause"
+	"github.com/filchsched/filch/internal/base/plural"
 	"github.com/filchsched/filch/internal/carry/sandbox"
 	"github.com/filchsched/filch/internal/command/proc"
 	"github.com/filchsched/filch/internal/control"
@@ -226,7 +227,7 @@ func (a *Backend) Job(ctx context.Context, name string, from, most int) (control
 		return control.JobDetail{}, err
 	}
 	a.parts.Failover.FindFormerOutput(ctx, j)
-	d := control.JobDetail{Job: a.ViewJob(j), Page: []control.Task{}}
+	d := control.JobDetail{Job: a.ViewJob(j), Page: []control.Task{}, Retries: j.Retries()}
 	var members []control.Member
 	if d.Ended == nil {
 		members = a.members.Members()
@@ -234,7 +235,8 @@ func (a *Backend) Job(ctx context.Context, name string, from, most int) (control
 	}
 	a.addProgress(ctx, j, &d.Job, members, memberCoresFunc(members))
 	if apiview.HidesJob(ctx, j) {
-		if d.Job = apiview.Redact(ctx, j, d.Job); most > 0 {
+		d.Job, d.Retries = apiview.Redact(ctx, j, d.Job), nil
+		if most > 0 {
 			return control.JobDetail{}, apierr.Private("job "+j.ID.String(), a.node.Name)
 		}
 	}
@@ -340,6 +342,7 @@ func (a *Backend) addProgress(ctx context.Context, j *home.Job, v *control.Job, 
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
 	}
+	why, next = blameCordons(why, &terms, members), blameCordons(next, &terms, members)
 	v.NextWaits, v.PassedOver, v.Notice = a.FormatReasons(next...), passedOver, notice
 	if upgrades := fit.AwaitedUpgrades(&terms, members); len(why) > 0 && len(upgrades) > 0 {
 		why = upgrades
@@ -357,6 +360,19 @@ func (a *Backend) addProgress(ctx context.Context, j *home.Job, v *control.Job, 
 		v.Waits = cmp.Or(v.Waits, a.FormatReasons(why...))
 		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(j.Left(v.Running))
 	}
+}
+
+// blameCordons returns the reasons why tasks wait. If every node that could run them is cordoned, that replaces the reasons of
+// the scheduler, which knows only that no other node has taken the tasks.
+func blameCordons(why []string, terms *core.Terms, members []control.Member) []string {
+	if len(why) == 0 || len(terms.Each) > 0 { // the reasons of such a job name its nodes already
+		return why
+	}
+	names := fit.Cordoned(terms, members)
+	if len(names) == 0 {
+		return why
+	}
+	return []string{fmt.Sprintf(`%s %s cordoned, and no other node can run the job: see "filch uncordon"`, apiview.JoinTruncated(names), plural.Choose(len(names), "is", "are"))}
 }
 
 // lastTaskWaitReasons returns the reasons why the last task of a job is queued, or nil if it is not.
@@ -391,10 +407,13 @@ func memberCoresFunc(members []control.Member) func(core.PeerID) int {
 // ViewJob converts a job to the control API's type.
 func (a *Backend) ViewJob(j *home.Job) control.Job {
 	ended := j.Ended() // before the counts, so that an ended job has its final counts
-	c, terms := j.Counts(), j.Terms()
+	recovered, c, terms := j.Recovered(), j.Counts(), j.Terms()
 	v := control.Job{
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: int(terms.Nice),
-		Tasks: j.Len(), Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ToCurrentClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
+		Tasks: j.Len(), Done: c.Done, Failed: c.Failed, Recovered: recovered, Cancelled: c.Cancelled, Submitted: apiview.ToCurrentClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
+	}
+	if j.IsRetry() {
+		v.RetryOf = j.RetryOf().String()
 	}
 	if needs := j.Needs(); !needs.HasDefaultCores() {
 		v.CoresRequest = needs.CoresText()
@@ -466,7 +485,10 @@ func (a *Backend) ViewTask(j *home.Job, o home.Outcome) control.Task {
 		o.Exit = proc.ExitFilchFailed
 	}
 	v.State = apiview.TaskState(o.State)
-	v.Exit, v.Ended = &o.Exit, &o.Ended
+	v.Ended = &o.Ended
+	if o.State != task.Cancelled {
+		v.Exit = &o.Exit
+	}
 	if o.Host != "" && !v.EachNode {
 		v.Host = a.members.NameOf(o.Host)
 	}

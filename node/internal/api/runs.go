@@ -42,7 +42,9 @@ func (a *Backend) Runs(ctx context.Context) ([]control.Run, error) {
 			if known[i].Stream != nil {
 				known[i].AddProgress(&all[i], c, cores)
 				all[i].Share, all[i].PassedOver = shares[known[i].JobID], c.PassedOver(known[i].JobID)
-				all[i].NextWaits = a.FormatReasons(apiview.WithCompetitor(all[i].Share, lastTaskWaitReasons(c, known[i].JobID))...)
+				terms, _ := c.Terms(known[i].JobID)
+				why := apiview.WithCompetitor(all[i].Share, lastTaskWaitReasons(c, known[i].JobID))
+				all[i].NextWaits = a.FormatReasons(blameCordons(why, &terms, members)...)
 			}
 		}
 	})

@@ -60,9 +60,18 @@ func (f *failedJobs) restore(stored []FailedJob) {
 
 // An inMemoryFailedJob describes a job or run with failures that the node still has in memory.
 type inMemoryFailedJob struct {
-	failed   int
-	ended    bool
-	describe func(*FailedJob) *control.FailedJob
+	failed    int
+	recovered int // how many of the failed tasks have succeeded in a retry
+	ended     bool
+	describe  func(*FailedJob) *control.FailedJob
+}
+
+// outdates reports whether the job may have changed since it was described as view, which may be nil.
+func (is *inMemoryFailedJob) outdates(view *control.FailedJob) bool {
+	if view == nil || view.Ended == nil || view.State == control.JobLost {
+		return true
+	}
+	return !is.ended || view.Failed < is.failed || view.Recovered != is.recovered
 }
 
 // refresh updates the set from the node's jobs and runs, and returns the records of the last day, latest first.
@@ -83,9 +92,9 @@ func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 			continue
 		case k >= maxDescribedJobs:
 			j.View, j.restoredView = nil, nil
-		case ok && (j.View == nil || j.View.Ended == nil || j.View.State == control.JobLost || !is.ended || j.View.Failed < is.failed):
+		case ok && is.outdates(j.View):
 			v := is.describe(j)
-			f.changed = f.changed || j.View == nil || j.View.Failed != v.Failed || j.View.State != v.State
+			f.changed = f.changed || j.View == nil || j.View.Failed != v.Failed || j.View.Recovered != v.Recovered || j.View.State != v.State
 			j.View = v
 		}
 		kept = append(kept, *j)
@@ -98,8 +107,8 @@ func (n *Config) isObsolete(j FailedJob) bool {
 	return time.Since(j.Last) >= failureTTL || n.HasMoved(j.Key)
 }
 
-// collectLive returns the node's current jobs and runs that had a failure in the last day, and adds them to f. The
-// caller must hold f.mu.
+// collectLive returns the node's current jobs and runs that had a failure in the last day, and adds them to f. It
+// removes the jobs whose failed tasks have all succeeded in a retry. The caller must hold f.mu.
 func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]inMemoryFailedJob {
 	live := make(map[string]inMemoryFailedJob)
 	enter := func(key string, id core.JobID, last time.Time, is inMemoryFailedJob) {
@@ -112,9 +121,14 @@ func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]inMe
 		f.byKey[key].Seq, f.byKey[key].Last, live[key] = id.Seq, apiview.ToCurrentClock(last), is
 	}
 	for _, j := range n.Table.Jobs() {
-		if failed := j.Counts().Failed; failed > 0 {
+		switch recovered, failed := j.Recovered(), j.Counts().Failed; {
+		case failed > recovered:
 			_, last := j.Failures()
-			enter(j.ID.String(), j.ID, last, inMemoryFailedJob{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedJob(j, was) }})
+			describe := func(was *FailedJob) *control.FailedJob { return n.describeFailedJob(j, was) }
+			enter(j.ID.String(), j.ID, last, inMemoryFailedJob{failed: failed, recovered: recovered, ended: !j.Ended().IsZero(), describe: describe})
+		case failed > 0 && f.byKey[j.ID.String()] != nil:
+			delete(f.byKey, j.ID.String())
+			f.changed = true
 		}
 	}
 	for _, k := range n.Runs.All() {

@@ -43,6 +43,7 @@ const (
 	pageRunning      = "running"  // the tasks that were running at the last write
 	pageFailures     = "failures" // the jobs with recent failures; see failures.go
 	pageMembers      = "members"  // the members that the node has seen; see roster.go
+	pageProcess      = "process"  // whether the node is running, and its crashes; see crashes.go
 	pageHour         = "hour"     // the attempts of one hour (history.Sheet); the suffix "-N" counts hours since 1970
 	pageDay          = "day"      // the usage of one day (history.Tab); the suffix "-N" counts days since 1970
 )
@@ -58,6 +59,7 @@ type Recorder struct {
 	// These fields are set before Run is called.
 	node           *Config
 	historyStart   time.Time
+	process        processRecord
 	restoreProblem string       // why the stored history cannot be used; "" if it can
 	historyFiles   *shelf.Shelf // writes the history's files; nil if nothing is stored
 
@@ -144,6 +146,8 @@ func (r *Recorder) Restore() {
 	if r.historyFiles, r.hasRunningPage = s, len(running.Spans) > 0; r.hasRunningPage {
 		p.day.AddLost(&running)
 	}
+	r.process.noteStart(time.Now())
+	r.pendingPages[pageProcess] = r.process
 	if r.historyStart.Equal(started) { // no start time was stored
 		r.pendingPages[pageHistoryStart] = r.historyStart
 	}
@@ -165,6 +169,8 @@ func (r *Recorder) restorePage(p *ledger, page shelf.Page, running *history.Shee
 		var all storedRoster
 		all, err = shelf.Decode(page, all)
 		r.roster.restore(all, time.Now())
+	case pageProcess:
+		r.process, err = shelf.Decode(page, processRecord{})
 	case pageHour:
 		var sheet history.Sheet
 		if sheet, err = shelf.Decode(page, sheet); err == nil {
@@ -286,5 +292,6 @@ func (r *Recorder) Close() {
 	cancel() // the scheduler has stopped, so queries to it must fail at once
 	r.failed.refresh(ended, r.node)
 	r.meter.sampleCoreUse(r.node)
+	r.pendingPages[pageProcess] = processRecord{Crashes: r.process.Crashes}
 	r.writeChanges(true)
 }

@@ -93,7 +93,15 @@ func (r *roster) observe(m *gossip.Member, now time.Time) {
 	if m.Self || !known && m.State == 0 {
 		return
 	}
-	is := control.Acquaintance{ID: id, Name: cmp.Or(m.Name, was.Name)}
+	is := control.Acquaintance{ID: id, Name: cmp.Or(m.Name, was.Name), Restarted: was.Restarted}
+	if m.State.Present() && m.Record != nil {
+		is.Incarnation = m.Record.Incarnation
+		if was.Incarnation != 0 && was.Incarnation != is.Incarnation {
+			is.Restarted = now
+		}
+	} else if m.State.Present() {
+		is.Incarnation = was.Incarnation
+	}
 	if !m.State.Present() {
 		is.Gone, is.Clean = cmp.Or(was.Gone, now.Add(-m.Since).Round(0)), was.Clean
 	}

@@ -85,3 +85,18 @@ func TestDroppingADepartedMemberDoesNotWakeTheRecorder(t *testing.T) {
 		}
 	}
 }
+
+func TestARosterNotesARestartOnlyIfItWasUnannounced(t *testing.T) {
+	var r roster
+	now := time.Unix(1e9, 0)
+	see := func(id peer.ID, state gossipcore.State, incarnation uint64) time.Time {
+		r.observe(&gossip.Member{ID: id, State: state, Record: &gossipcore.Record{Incarnation: incarnation}}, now)
+		return r.byID[id.String()].Restarted
+	}
+	see("killed", gossipcore.Alive, 1)
+	see("stopped", gossipcore.Alive, 1)
+	see("stopped", gossipcore.Left, 1)
+	if killed, stopped := see("killed", gossipcore.Alive, 2), see("stopped", gossipcore.Alive, 2); killed.IsZero() || !stopped.IsZero() {
+		t.Errorf("the killed node has restarted at %v, and the stopped one at %v", killed, stopped)
+	}
+}

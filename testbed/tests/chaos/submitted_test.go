@@ -310,7 +310,7 @@ func (s *submitted) allTasks(ctx context.Context) (d control.JobDetail, err erro
 
 // same reports whether two answers say the same outcome.
 func same(a, b control.Task) bool {
-	return a.State == b.State && *a.Exit == *b.Exit && a.Reason == b.Reason && a.HostID == b.HostID && a.Ended.Equal(*b.Ended)
+	return a.State == b.State && (a.State == control.TaskCancelled || *a.Exit == *b.Exit) && a.Reason == b.Reason && a.HostID == b.HostID && a.Ended.Equal(*b.Ended)
 }
 
 // withoutCancelledOutput removes the lines of cancelled tasks, which may have printed their result just before they were stopped.

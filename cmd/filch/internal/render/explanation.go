@@ -89,7 +89,7 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 		}
 		fmt.Fprintf(&b, "run    %s: %s; its tasks are counted from 1\n", DashIfBlank(Sanitize(r.Name)), state)
 	}
-	fmt.Fprintf(&b, "runs   %s (%s)\nhome   %s\n", Sanitize(e.Runs), e.Kind, Sanitize(e.Home))
+	fmt.Fprintf(&b, "runs   %s (%s)\nhome   %s\n", Sanitize(OneLine(e.Runs)), e.Kind, Sanitize(e.Home))
 	if e.Share != nil {
 		fmt.Fprintf(&b, "share  the job holds %v\n", e.Share)
 	}
@@ -99,7 +99,11 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 	}
 	b.WriteByte('\n')
 	if t := e.Ended; t != nil && t.Host != "" {
-		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", NodeCell(t.Host).Text, *t.Exit, formatSeconds(t.RanSeconds))
+		how := t.State
+		if t.Exit != nil {
+			how = fmt.Sprint("exit ", *t.Exit)
+		}
+		fmt.Fprintf(&b, "ended  on %s, %s, after %s\n", NodeCell(t.Host).Text, how, formatSeconds(t.RanSeconds))
 	}
 	if t := e.Ended; t != nil && t.Tries > 1 {
 		fmt.Fprintf(&b, "tries  %d\n", t.Tries)

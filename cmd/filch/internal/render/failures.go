@@ -65,13 +65,17 @@ func (p Page) FailuresText(e *ExplainedFailures, members []control.Member, now t
 			state = TextCell("alone")
 			alone += job + ": the node stopped during this run; if the run continued, its later tasks are not counted\n"
 		}
-		failed := Cell{Text: fmt.Sprintf("%s/%d", FailedCell(f.Failed).Text, f.Tasks)}
+		failed := Cell{Text: fmt.Sprintf("%s/%d", FailedCell(f.Failed-f.Recovered).Text, f.Tasks)}
 		rows = append(rows, []Cell{
 			TextCell(word), TextCell(JobName(&f.Job)), state, failed, AgeCell(f.Last, now), exit, host, TextCell(f.User), TextCell(f.Tenant), TextCell(e.Reason(f)),
 		})
 	}
 	text := p.Table(failureColumns, rows) + alone
 	for _, l := range e.Lost {
+		if l.Crashed {
+			text += fmt.Sprintf("%s crashed or was killed, and started again %s ago\n", NodeCell(l.Node).Text, AgeCell(l.At, now).Text)
+			continue
+		}
 		text += fmt.Sprintf("%s was lost %s ago", NodeCell(l.Node).Text, AgeCell(l.At, now).Text)
 		if l.Back != nil {
 			text += ", and came back after " + RoughDuration(l.Back.Sub(l.At).Seconds())

@@ -46,6 +46,9 @@ func JobNotes(jobs []control.Job, node string) string {
 				fmt.Fprintf(&text, "  the same applies to %d more jobs\n", counts[key]-1)
 			}
 		}
+		if j.Recovered > 0 {
+			fmt.Fprintf(&text, "%s: %d of %s succeeded in a retry\n", ref, j.Recovered, plural.Count(j.Failed, "failed task"))
+		}
 		if j.Notice != "" {
 			fmt.Fprintf(&text, "%s: %s\n", ref, Sanitize(j.Notice))
 		}
@@ -60,7 +63,7 @@ func JobNotes(jobs []control.Job, node string) string {
 	return text.String()
 }
 
-// SubmissionNotes returns lines with the directory and the flags of a job.
+// SubmissionNotes returns lines with the directory, the flags and the retries of a job.
 func SubmissionNotes(d *control.JobDetail) (text string) {
 	add := func(label string, words ...string) {
 		if len(words) == 0 || words[0] == "" {
@@ -79,7 +82,16 @@ func SubmissionNotes(d *control.JobDetail) (text string) {
 		add("flags", d.Flags...)
 		add("further flags of task 0", d.FirstTaskFlags...)
 	}
+	add("retry of", ShortJob(d.RetryOf))
+	add("retried as", shortJobs(d.Retries)...)
 	return text
+}
+
+func shortJobs(ids []string) (short []string) {
+	for _, id := range ids {
+		short = append(short, ShortJob(id))
+	}
+	return short
 }
 
 // QueueNote returns a line that names the jobs which will start before a waiting job, or "" if there are none.
@@ -87,10 +99,7 @@ func QueueNote(d *control.JobDetail) string {
 	if d.AheadCount == 0 {
 		return ""
 	}
-	var ahead []string
-	for _, id := range d.Ahead {
-		ahead = append(ahead, ShortJob(id))
-	}
+	ahead := shortJobs(d.Ahead)
 	text := strings.Join(ahead, ", ")
 	if more := d.AheadCount - len(ahead); more > 0 {
 		text += fmt.Sprintf(" and %d more", more)

@@ -27,6 +27,8 @@ func OpenTasks(j *control.Job) int { return j.Tasks - j.Done - j.Failed - j.Canc
 func TimeLeftCell(j *control.Job) Cell {
 	switch {
 	case j.Ended != nil:
+	case isScheduled(j):
+		return Cell{stateScheduled, math.Inf(1)}
 	case j.State != control.JobRunning:
 		return Cell{StateCell(j.State).Text, math.Inf(1)}
 	case j.Waits != "":
@@ -83,10 +85,18 @@ func isIdle(j *control.Job) bool {
 	return j.State == control.JobRunning && j.Running == 0 && j.Waits != ""
 }
 
+// stateScheduled is shown in place of the state "paused" if a job merely waits for its start time.
+const stateScheduled = "scheduled"
+
+func isScheduled(j *control.Job) bool { return j.State == control.JobPaused && j.Begins != nil }
+
 // shownState returns the state of a job for a table. Scripts get the state that the API reports.
 func (p Page) shownState(j *control.Job) string {
-	if (p.Width > 0 || p.Colour) && isIdle(j) {
+	switch isTerminal := p.Width > 0 || p.Colour; {
+	case isTerminal && isIdle(j):
 		return control.TaskWaiting
+	case isTerminal && isScheduled(j):
+		return stateScheduled
 	}
 	return j.State
 }
@@ -183,7 +193,7 @@ func coresCell(t *control.Task, request string) Cell {
 }
 
 func exitCodeCell(t *control.Task) Cell {
-	if t.Exit == nil || t.State == control.TaskCancelled {
+	if t.Exit == nil {
 		return NoValue
 	}
 	return CountCell(*t.Exit)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 )
 
 // DashIfBlank returns "-" if s is blank, and s otherwise.
@@ -21,13 +22,27 @@ func DashIfBlank(s string) string {
 // Sanitize makes untrusted text safe to print. The result cannot control a terminal, reverse the direction of a line,
 // or imitate another name with invisible characters.
 func Sanitize(s string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return '?'
+	if !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) && utf8.ValidString(s) {
+		return s
+	}
+	runes := []rune(s)
+	for i, r := range runes {
+		if !unicode.IsPrint(r) && !joinsEmoji(runes, i) {
+			runes[i] = '?'
 		}
-		return r
-	}, s)
+	}
+	return string(runes)
 }
+
+// joinsEmoji reports whether runes[i] is a zero-width joiner between two emoji.
+func joinsEmoji(runes []rune, i int) bool {
+	const joiner, emojiStyle = '\u200d', '\ufe0f'
+	isEmoji := func(r rune) bool { return r == emojiStyle || r > joiner && unicode.IsSymbol(r) }
+	return runes[i] == joiner && i > 0 && i+1 < len(runes) && isEmoji(runes[i-1]) && isEmoji(runes[i+1])
+}
+
+// OneLine returns a command with a visible mark in place of each line break.
+func OneLine(command string) string { return strings.ReplaceAll(command, "\n", "↵") }
 
 func dashIfZero(n int) string {
 	if n == 0 {
@@ -54,9 +69,9 @@ func ShortJob(id string) string { return id[strings.LastIndexByte(id, '/')+1:] }
 func Clip(s string) string {
 	const maxRunes = 60
 	if r := []rune(s); len(r) > maxRunes {
-		return string(r[:maxRunes]) + "…"
+		s = string(r[:maxRunes]) + "…"
 	}
-	return s
+	return OneLine(s)
 }
 
 func firstLine(s string) string {

@@ -62,6 +62,8 @@ func (m *topModel) actionForKey(r *panelRow, key string) (_ *topAction, refusal 
 	switch {
 	case r.node != nil:
 		return nodeAction(m.client, r.node, key), ""
+	case r.task != nil:
+		return taskAction(m.client, &m.screen, r.task, m.cluster.members.value, key), ""
 	case r.job != nil:
 		return jobAction(m.client, r.job, r.homeNode, key), ""
 	case key == "x" && r.detailScreen != nil && r.detailScreen.runJobID != "":
@@ -95,14 +97,44 @@ func jobAction(client *control.Client, j *control.Job, home, key string) *topAct
 	case key == "x" && j.Ended == nil:
 		extent := fmt.Sprintf("with %d of %s unfinished", render.OpenTasks(j), plural.Count(j.Tasks, "task"))
 		return &topAction{"Cancel job", render.JobName(j), extent, "filch cancel " + short, func(ctx context.Context) (string, error) {
-			_, err := client.Cancel(ctx, j.ID, 0)
-			return short + " is cancelled", err
+			answer, err := client.Cancel(ctx, j.ID, 0)
+			return cancelMessage(short, answer), err
 		}}
-	case key == "R" && j.Failed > 0:
-		return &topAction{"Run", render.JobName(j), "again: " + plural.Count(j.Failed, "task") + " that failed", "filch retry --state failed " + short, func(ctx context.Context) (string, error) {
+	case key == "R" && j.Failed > j.Recovered:
+		return &topAction{"Run", render.JobName(j), "again: " + plural.Count(j.Failed-j.Recovered, "task") + " that failed", "filch retry --state failed " + short, func(ctx context.Context) (string, error) {
 			again, err := client.Retry(ctx, j.ID, control.Retrying{States: []string{control.TaskFailed}})
 			return "the failed tasks were resubmitted as job " + render.ShortJob(again.ID), err
 		}}
 	}
 	return nil
+}
+
+// taskAction is like jobAction for a task in the list that screen shows.
+func taskAction(client *control.Client, screen *screenState, t *control.Task, members []control.Member, key string) *topAction {
+	jobID, tasks := screen.jobID, control.Tasks{{First: t.Index, Last: t.Index}}
+	short := fmt.Sprint(render.QualifiedJobRef(members, jobID), "/", t.Index)
+	switch {
+	case key == "x" && t.Ended == nil:
+		return &topAction{fmt.Sprint("Cancel task ", t.Index, " of"), screen.title, "", "filch cancel " + short, func(ctx context.Context) (string, error) {
+			answer, err := client.CancelTasks(ctx, jobID, tasks, requestTimeout/2)
+			return cancelMessage(short, answer), err
+		}}
+	case key == "R" && isRetryable(t):
+		return &topAction{fmt.Sprint("Run task ", t.Index, " of"), screen.title, "again", "filch retry " + short, func(ctx context.Context) (string, error) {
+			again, err := client.Retry(ctx, jobID, control.Retrying{Tasks: tasks})
+			return "the task was resubmitted as job " + render.ShortJob(again.ID), err
+		}}
+	}
+	return nil
+}
+
+func isRetryable(t *control.Task) bool {
+	return t.State == control.TaskFailed || t.State == control.TaskCancelled
+}
+
+func cancelMessage(target string, answer control.Cancelled) string {
+	if answer.AlreadyFinished {
+		return target + " had already finished"
+	}
+	return target + " is cancelled"
 }

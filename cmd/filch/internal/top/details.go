@@ -35,6 +35,7 @@ type detailQuery struct {
 	kind      screenKind
 	jobID     string // "" if the screen needs no request
 	taskState string // list only tasks in this state; "" means all
+	find      string // list only tasks that match these words
 	taskIndex int    // the first task to list, or the task to show the output of
 }
 
@@ -64,6 +65,9 @@ type detailResult struct {
 // refreshDetail returns a command that fetches the data of the current screen, or nil if no refresh is due.
 func (m *topModel) refreshDetail() tea.Cmd {
 	p, ctx, client := &m.screen, m.ctx, m.client
+	if p.kind == screenTasks && p.find != p.filter { // the home node searches, because a page has only some of the tasks
+		p.find, p.taskIndex, p.detail, p.isLoading = p.filter, 0, detailResult{}, false
+	}
 	q, ended := p.detailQuery, p.detail.job.Ended != nil || p.detail.output.Ended != nil
 	if q.jobID == "" || p.isLoading || ended || !p.detail.receivedAt.IsZero() && m.cluster.now.Sub(p.detail.receivedAt) < refreshInterval/2 {
 		return nil
@@ -86,7 +90,7 @@ func (m *topModel) refreshDetail() tea.Cmd {
 // readTaskPage returns the next page of up to cli.TasksPerPage tasks in the requested state. It skips empty pages.
 func readTaskPage(ctx context.Context, client *control.Client, q detailQuery) (d control.JobDetail, err error) {
 	for from := q.taskIndex; ; from = d.Next {
-		if d, err = client.TasksIn(ctx, q.jobID, from, cli.TasksPerPage, strings.Fields(q.taskState)); err != nil || len(d.Page) > 0 || d.Next == 0 {
+		if d, err = client.TasksIn(ctx, q.jobID, from, cli.TasksPerPage, strings.Fields(q.taskState), q.find); err != nil || len(d.Page) > 0 || d.Next == 0 {
 			return d, err
 		}
 	}
@@ -171,7 +175,7 @@ func (p *screenState) heading(width int) (lines []string) {
 		if o.Exit != nil {
 			about += fmt.Sprint(", exit ", *o.Exit)
 		}
-		lines = []string{titled(about), render.Faint.Apply(ansi.Truncate("$ "+render.Sanitize(o.Runs), width, "…"))}
+		lines = []string{titled(about), render.Faint.Apply(ansi.Truncate("$ "+render.Sanitize(render.OneLine(o.Runs)), width, "…"))}
 	}
 	if err := p.detail.err; err != nil {
 		for _, line := range render.WrapOutput(err.Error(), width) {
@@ -202,7 +206,7 @@ func (p *screenState) taskPanel() panel {
 	for i := range d.Page {
 		t := &d.Page[i]
 		opens := &screenState{detailQuery: detailQuery{kind: screenOutput, jobID: p.jobID, taskIndex: t.Index}, title: p.title}
-		all.rows = append(all.rows, panelRow{id: taskRowID(t.Index), cells: render.TaskCells(d, t, render.ShortJob(d.ID)), detailScreen: opens})
+		all.rows = append(all.rows, panelRow{id: taskRowID(t.Index), cells: render.TaskCells(d, t, render.ShortJob(d.ID)), detailScreen: opens, task: t})
 	}
 	return all
 }

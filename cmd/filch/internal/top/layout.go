@@ -30,6 +30,7 @@ type panelRow struct {
 	cells        []render.Cell
 	detailScreen *screenState    // the screen that Enter opens, or nil
 	job          *control.Job    // the job that x cancels and R retries, or nil
+	task         *control.Task   // the task that x cancels and R retries, or nil
 	homeNode     string          // the name of the job's home node
 	node         *control.Member // the node that c cordons and d drains, or nil
 }

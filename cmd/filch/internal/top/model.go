@@ -73,7 +73,7 @@ func (m *topModel) handleKey(key string) tea.Cmd {
 		return m.handleConfirmation(key)
 	case m.isEditingFilter:
 		m.handleFilterKey(key)
-		return nil
+		return m.refreshDetail()
 	}
 	panels := m.panels()
 	switch key {
@@ -138,8 +138,12 @@ func (m *topModel) handleFilterKey(key string) {
 func (m *topModel) panels() []panel {
 	width, _ := m.size()
 	panels := m.cluster.panelsFor(&m.screen, width)
+	filter := m.screen.filter
+	if m.screen.kind == screenTasks {
+		filter = "" // see refreshDetail
+	}
 	for i := range panels {
-		panels[i].filterAndSort(m.screen.filter, m.sortOrders[panels[i].name()])
+		panels[i].filterAndSort(filter, m.sortOrders[panels[i].name()])
 	}
 	return panels
 }
@@ -255,7 +259,9 @@ func (m *topModel) footer(panels []panel) []string {
 	offer(m.screen.kind == screenTasks, "f", "state")
 	offer(m.screen.kind == screenTasks && (m.screen.detail.job.Next > 0 || m.screen.taskIndex > 0), "n", "next page")
 	offer(row != nil && row.job != nil && row.job.Ended == nil, "x", "cancel")
-	offer(row != nil && row.job != nil && row.job.Failed > 0, "R", "retry")
+	offer(row != nil && row.job != nil && row.job.Failed > row.job.Recovered, "R", "retry")
+	offer(row != nil && row.task != nil && row.task.Ended == nil, "x", "cancel")
+	offer(row != nil && row.task != nil && isRetryable(row.task), "R", "retry")
 	offer(row != nil && row.node != nil, "c", "cordon")
 	offer(row != nil && row.node != nil, "d", "drain")
 	offer(row != nil, "s", "sort")

@@ -86,7 +86,9 @@ func (v *clusterState) troublePanel() panel {
 		p.rows = append(p.rows, v.failureRow(&failures.Jobs[i]))
 	}
 	for _, l := range failures.Lost {
-		if l.Back != nil {
+		if l.Crashed {
+			ofNode(l.NodeID, l.Node, &l.At, render.Yellow.Apply("crashed"), "it stopped without shutting down, and has started again")
+		} else if l.Back != nil {
 			ofNode(l.NodeID, l.Node, &l.At, render.Yellow.Apply("was lost"), "back after "+render.RoughDuration(l.Back.Sub(l.At).Seconds()))
 		}
 	}
@@ -101,7 +103,7 @@ func (v *clusterState) failureRow(f *control.FailedJob) panelRow {
 	if render.OutlivedItsNode(f) {
 		why = "the run continued without its node, later tasks not counted; " + why
 	}
-	what := render.Cell{Text: render.Red.Apply(fmt.Sprintf("%d/%d failed", f.Failed, f.Tasks)), Rank: float64(f.Failed)}
+	what := render.Cell{Text: render.Red.Apply(fmt.Sprintf("%d/%d failed", f.Failed-f.Recovered, f.Tasks)), Rank: float64(f.Failed - f.Recovered)}
 	r := panelRow{id: "failure " + f.ID, cells: []render.Cell{render.TextCell(render.JobName(&f.Job)), render.AgeCell(f.Last, v.now), what, render.TextCell(why)}}
 	if f.Outputs {
 		r.detailScreen, r.job, r.homeNode = newTasksScreen(&f.Job, control.TaskFailed), &f.Job, f.Home
@@ -161,6 +163,9 @@ func (v *clusterState) nodePanel(gaugeWidth int) panel {
 	p := panel{columns: topNodeColumns}
 	for i := range v.members.value {
 		m := &v.members.value[i]
+		if m.State == control.StateLeft {
+			continue
+		}
 		name, g := cmp.Or(m.Name, m.ID), render.CurrentGauges(m)
 		// Prefer the figures from the activity poll, which are newer than the node's gossip.
 		if u := v.activity.value[m.ID].Use; u != nil && u.CPUPercent != nil && m.State == control.StateAlive {
@@ -275,7 +280,7 @@ func (v *clusterState) commandPanel(at *screenState) panel {
 			}
 			name := control.NameOrProgram(j.Name, j.Runs)
 			r := panelRow{id: fmt.Sprint("command ", m.ID, " ", j.ID, "/", t.Task), cells: []render.Cell{
-				render.TextCell(t.Runs), render.BytesCell(t.MemoryBytes), render.NodeCell(a.Node), render.TextCell(name), {Text: fmt.Sprint(t.Task), Rank: -float64(t.Task)}, render.TextCell(j.User), render.TextCell(j.Tenant),
+				render.TextCell(render.OneLine(t.Runs)), render.BytesCell(t.MemoryBytes), render.NodeCell(a.Node), render.TextCell(name), {Text: fmt.Sprint(t.Task), Rank: -float64(t.Task)}, render.TextCell(j.User), render.TextCell(j.Tenant),
 				{Text: render.RoughDuration(t.RanSeconds), Rank: t.RanSeconds}, render.TextCell(strings.Join(t.Devices, " ")),
 			}}
 			if t.Runs == control.Private {

@@ -41,8 +41,8 @@ once. Set NO_COLOR to turn off colours.
   /       search for rows that contain a text
   f       in a list of tasks, filter by state; press again for the next state
   n       in a list of tasks, show the next ` + strconv.Itoa(cli.TasksPerPage) + ` tasks
-  x       cancel the selected job
-  R       retry the failed tasks of the selected job
+  x       cancel the selected job or task
+  R       retry the failed tasks of the selected job, or the selected task
   c       cordon or uncordon the selected node
   d       drain the selected node
   q       quit
@@ -128,10 +128,7 @@ func newPoller[T any](part func(*clusterState) *pollResult[T], read func(context
 func clusterPollers(c *control.Client) []pollFunc {
 	var last render.ExplainedFailures
 	return []pollFunc{
-		newPoller(func(v *clusterState) *pollResult[[]control.Member] { return &v.members }, func(ctx context.Context) ([]control.Member, error) {
-			all, err := c.Members(ctx)
-			return slices.DeleteFunc(all, func(m control.Member) bool { return m.State == control.StateLeft }), err
-		}),
+		newPoller(func(v *clusterState) *pollResult[[]control.Member] { return &v.members }, c.Members),
 		newPoller(func(v *clusterState) *pollResult[control.AllWork] { return &v.work }, c.AllWork),
 		newPoller(func(v *clusterState) *pollResult[map[string]control.Activity] { return &v.activity }, func(ctx context.Context) (map[string]control.Activity, error) {
 			return readActivities(ctx, c)
@@ -255,16 +252,20 @@ func (v *clusterState) headline() []string {
 
 // summaryLine returns a line that counts nodes, cores and tasks. The total number of cores includes lost nodes.
 func (v *clusterState) summaryLine() string {
-	var alive, cores, busy, open, failed int
+	var alive, left, cores, busy, open, failed int
 	for i := range v.members.value {
 		m := &v.members.value[i]
+		if m.State == control.StateLeft {
+			left++
+			continue
+		}
 		if cores, busy = cores+m.Cores, busy+busyCores(m); m.State == control.StateAlive {
 			alive++
 		}
 	}
 	failedOf := make(map[string]int) // failed tasks by job ID
 	for _, f := range v.failures.value.Jobs {
-		failedOf[f.ID] = f.Failed
+		failedOf[f.ID] = f.Failed - f.Recovered
 	}
 	for _, l := range v.failures.value.Lost {
 		for _, j := range l.Jobs {
@@ -272,16 +273,20 @@ func (v *clusterState) summaryLine() string {
 		}
 	}
 	for _, j := range v.unfinishedJobs() {
-		open, failedOf[j.ID] = open+render.OpenTasks(&j.Job), max(failedOf[j.ID], j.Failed)
+		open, failedOf[j.ID] = open+render.OpenTasks(&j.Job), max(failedOf[j.ID], j.Failed-j.Recovered)
 	}
 	for _, n := range failedOf {
 		failed += n
 	}
-	nodes := render.Green
-	if alive < len(v.members.value) {
-		nodes = render.Red
+	colour, expected := render.Green, len(v.members.value)-left
+	if alive < expected {
+		colour = render.Red
 	}
-	text := fmt.Sprintf("%s, %d of %s busy, ", nodes.Apply(fmt.Sprintf("%d of %s up", alive, plural.Count(len(v.members.value), "node"))), busy, plural.Count(cores, "core"))
+	text := colour.Apply(fmt.Sprintf("%d of %s up", alive, plural.Count(expected, "node")))
+	if left > 0 {
+		text += fmt.Sprintf(", %d left", left)
+	}
+	text += fmt.Sprintf(", %d of %s busy, ", busy, plural.Count(cores, "core"))
 	if v.work.receivedAt.IsZero() {
 		return text + "loading jobs …"
 	}

@@ -223,3 +223,25 @@ func TestNodesInTroubleSortFirst(t *testing.T) {
 		}
 	}
 }
+
+// TestTopActsOnOneTask and lets the home node search the tasks, of which it has only one page.
+func TestTopActsOnOneTask(t *testing.T) {
+	u := watching(t, 120, 40)
+	u.m.screen = *newTasksScreen(&control.Job{ID: "web0/1.4", Name: "sky"}, "")
+	page := []control.Task{{Index: 3, State: control.TaskRunning}, {Index: 4, State: control.TaskCancelled, Ended: new(time.Now())}}
+	u.gets(detailResult{query: u.m.screen.detailQuery, receivedAt: u.m.cluster.now, job: control.JobDetail{Job: control.Job{ID: "web0/1.4"}, Page: page}})
+	u.presses("x")
+	u.sees("Cancel task 3 of sky?\n= filch cancel web0/1.4/3 ")
+	u.presses("n down R")
+	u.sees("= filch retry web0/1.4/4 ")
+	u.presses("n /")
+	if u.m.handleKey("7") == nil || u.m.screen.find != "7" {
+		t.Errorf("the query is %+v", u.m.screen.detailQuery)
+	}
+}
+
+func TestTopCallsADelayedJobScheduled(t *testing.T) {
+	u := watching(t, 200, 50)
+	u.m.cluster.work.value.Nodes[0].Jobs[1].Begins = new(time.Now())
+	u.sees("gzip", "scheduled")
+}
