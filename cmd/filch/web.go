@@ -30,8 +30,8 @@ func newWebCmd() *cobra.Command {
 		Use:   "web",
 		Short: "Watch and control the cluster in a web browser",
 		Long: `Serve a dashboard for the cluster and print its URL. The dashboard shows recent failures, jobs,
-nodes, running tasks and their output. It also lets you cancel and retry jobs, and cordon and drain nodes. Press
-Ctrl-C to stop serving it.
+nodes, running tasks and their output. It also lets you cancel, retry and update jobs, and cordon and drain nodes.
+Press Ctrl-C to stop serving it.
 
 The URL contains a token that gives a browser your rights on the node, so do not share it. By default, only this
 machine can open the dashboard. If you use --listen to let other machines connect, the dashboard becomes

@@ -1,17 +1,10 @@
 // Requests to the node. Each has a time limit, and a question is repeated only while a view shows its answer.
+import { noteStatus, token } from './token.js'
 
 export const pause = 2000 // ms between two looks; a hidden page does not look
 const patience = 8000 // ms for an answer: the node waits 5 s for other nodes
 // Browsers open six connections to a server. Questions that may wait for other nodes leave room for the pulse, an output and an action.
 const mostAtOnce = 3
-
-// The token comes in the URL's fragment, which no request contains, and stays with this tab.
-export function takeToken() {
-  const token = /^#token=([\w-]+)$/.exec(location.hash)
-  if (!token) return
-  sessionStorage.setItem('filch-token', token[1])
-  history.replaceState(null, '', '#/')
-}
 
 export const steers = document.querySelector('meta[name=steers]').content === 'yes'
 
@@ -21,20 +14,22 @@ export const ask = async (path, options) => (await request(path, options)).value
 
 // request also returns the age of the answer in ms: "filch web" shares answers among viewers.
 async function request(path, { method = 'GET', signal, within = patience } = {}) {
-  const limit = AbortSignal.timeout(within), headers = { Authorization: 'Bearer ' + sessionStorage.getItem('filch-token') }
+  const sent = await token(), limit = AbortSignal.timeout(within), headers = { Authorization: 'Bearer ' + sent }
   let answer, said
   try {
     answer = await fetch(path, { method, headers, signal: signal ? AbortSignal.any([signal, limit]) : limit })
     said = await answer.text()
   } catch {
+    if (!limit.aborted && !signal?.aborted) noteStatus(sent, 0)
     throw Object.assign(new Error(limit.aborted ? `no answer within ${within / 1000} s` : '"filch web" does not answer: check that it is still running'), { late: limit.aborted, ended: !limit.aborted })
   }
+  noteStatus(sent, answer.status)
   if (answer.ok) return { value: JSON.parse(said), age: Number(answer.headers.get('Filch-Age')) }
   throw Object.assign(new Error(refusal(answer, said)), { status: answer.status })
 }
 
 function refusal(answer, text) {
-  if (answer.status === 401) return 'This tab has no access token: open the full URL that "filch web" printed.'
+  if (answer.status === 401) return 'This tab has no access token, and no other open tab has one: open the full URL that "filch web" printed.'
   try {
     const said = JSON.parse(text)
     if (answer.status === 404 && said.error.startsWith('there is no /v1/')) return 'the node runs an earlier release of filch'

@@ -11,6 +11,7 @@ export const cluster = {
   stale: false, // that feed is overdue or has failed
   self: null, // the member that is asked; null: it has not answered yet
   members: [], // by name, without those that left, and with what described adds
+  left: [], // the nodes that have shut down in the last hour
   byID: new Map(),
   work: { nodes: [], silent: [], unasked: 0 },
   jobs: [], // unfinished jobs and runs, the oldest first, and then those of homes that are lost, as they last were
@@ -25,8 +26,11 @@ export const runs = new Map() // IDs of runs by the names that nodes use among e
 
 export const jobPath = id => '/v1/jobs/' + id.split('/').map(encodeURIComponent).join('/')
 export const shortJob = id => id.slice(id.indexOf('/') + 1)
+export const called = job => `${job.home}/${shortJob(job.id)}`
 export const nameOf = id => cluster.byID.get(id)?.name || id
 export const alive = m => m.state === 'alive'
+export const isScheduled = j => j.state === 'paused' && Boolean(j.begins) // it only waits for the time of --at
+export const unrepaired = j => j.failed - (j.recovered || 0) // failed tasks that have not succeeded in a retry
 export const be = (n = 2) => cluster.stale ? n === 1 ? 'was' : 'were' : n === 1 ? 'is' : 'are' // old news is told as old
 export const byWhom = j => j.runs === '(private)' && !j.user ? 'private' : [userName(j.user), j.tenant].filter(Boolean).join(' · ')
 
@@ -42,6 +46,7 @@ export function look() {
   const listed = cluster.pulse.value?.nodes || [], known = new Set(listed.map(m => m.id))
   const forgotten = cluster.failures.lost.filter(l => !l.back && !known.has(l.node_id)).map(l => ({ id: l.node_id, name: l.node, state: 'failed', gone: l.at, cores: 0 }))
   cluster.members = [...listed.filter(m => m.state !== 'left'), ...forgotten].map(described).sort((a, b) => inOrder(a.name, b.name))
+  cluster.left = listed.filter(m => m.state === 'left').map(described)
   cluster.byID = new Map(cluster.members.map(m => [m.id, m]))
   cluster.self = cluster.members.find(m => m.self)
   cluster.oversubscription = oversubscription()
@@ -169,11 +174,11 @@ export function counted(j) {
   return j
 }
 
-// failedJobs are the jobs and runs with a failed task in the last day, the latest failure first.
+// failedJobs are the jobs and runs with a failed task in the last day that no retry has repaired, the latest failure first.
 export function failedJobs() {
   const open = new Map(cluster.jobs.map(j => [j.key, j]))
   const reported = cluster.failures.jobs.map(j => ({ ...ofHome(j, j.home), failed: Math.max(j.failed, open.get(j.id)?.failed || 0) }))
   const announced = cluster.failures.lost.filter(l => !l.back).flatMap(l => (l.jobs || []).map(j => ({ ...ofHome(j, l.node), from: null, lost: 'is gone' })))
-  const seen = new Set(reported.map(j => j.key)), others = [...cluster.jobs, ...announced].filter(j => j.failed > 0 && !seen.has(j.key) && seen.add(j.key))
+  const seen = new Set(reported.map(j => j.key)), others = [...cluster.jobs, ...announced].filter(j => unrepaired(j) > 0 && !seen.has(j.key) && seen.add(j.key))
   return [...others.filter(j => !j.lost), ...reported, ...others.filter(j => j.lost)]
 }

@@ -1,5 +1,5 @@
 // Elements. What users wrote becomes text nodes and never markup.
-import { plain } from './words.js'
+import { lines, plain } from './words.js'
 
 // Tables are laid out as grids, and some screen readers take such a table for none unless it has roles.
 const roles = { table: 'table', thead: 'rowgroup', tbody: 'rowgroup', tr: 'row', td: 'cell' }
@@ -67,11 +67,18 @@ function without(node) {
 // whole shows what a user calls something, in as many lines as it takes.
 export const whole = text => h('bdi', null, plain(text))
 
-// name shows the same in one line. A long name loses its middle, up to a last word such as "-seed-17": the ends tell names apart.
+// oneLine shows a command in a table, and allLines shows it as it was written.
+export const oneLine = command => h('code', { title: lines(command) }, plain(command))
+export const allLines = command => h('code', { class: 'lines' }, lines(command))
+
+const letters = new Intl.Segmenter()
+
+// name is like whole in one line. A long name loses its middle, up to a last word such as "-seed-17": the ends tell names apart.
 export function name(text) {
   const all = plain(text), tail = all.length < 10 ? '' : (all.match(/[-_/. ].{2,9}$/u) || all.match(/.{1,6}$/u))[0]
   if (!tail) return h('bdi', { class: 'near' }, all)
-  return h('bdi', { class: 'mid', title: all }, h('span', null, all.slice(0, -tail.length)), h('span', null, tail))
+  const middle = letters.segment(all).containing(all.length - tail.length).index // not inside an emoji
+  return h('bdi', { class: 'mid', title: all }, h('span', null, all.slice(0, middle)), h('span', null, all.slice(middle)))
 }
 
 export const button = (label, onclick, more) => h('button', { class: 'plain', type: 'button', onclick, ...more }, label)

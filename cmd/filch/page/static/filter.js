@@ -1,6 +1,6 @@
 // The filter in the header: a job or node is shown if each word is a part of something that is known of it.
 import { repaint } from './ask.js'
-import { condition } from './cluster.js'
+import { called, condition, isScheduled, unrepaired } from './cluster.js'
 
 export const find = document.getElementById('find')
 
@@ -20,7 +20,12 @@ function found(wanted, texts) {
 
 const owners = of => [of.user && `user=${of.user}`, of.tenant && `tenant=${of.tenant}`]
 
-export const ofJob = j => found(words(), () => [j.title, j.runs, j.home, j.state, ...owners(j), j.failed && 'failed', (j.waits || j.paused) && 'waits', j.lost && 'gone'])
+// The random part of the ID of a job or run counts only in a word that has the form of such an ID.
+const ofJobID = (j, word) => word.includes('/') && j.id?.toLowerCase().endsWith(word) || word.startsWith('run-') && j.run?.startsWith(word)
+
+// ofJob also takes a row of usage, which has only an owner.
+export const ofJob = j => found(words().filter(word => !ofJobID(j, word)), () => [j.title, j.runs, j.id && called(j), isScheduled(j) ? 'scheduled' : j.state, ...owners(j),
+  unrepaired(j) && 'failed', (j.waits || j.paused) && 'waits', j.lost && 'gone'])
 
 // An ID is random, so any two letters are somewhere in some: it is found whole or by its end, as the verbs find it.
 const ofID = (m, word) => word.length >= 6 && m.id.toLowerCase().endsWith(word)

@@ -7,10 +7,11 @@ import { ranOn } from './history.js'
 import { devices, untold } from './nodes.js'
 import { runningTable } from './running.js'
 import { nodeRows, troubleTable } from './trouble.js'
-import { count, listed, many, partOf, plain, size, span } from './words.js'
+import { count, listed, many, partOf, plain, size, span, when } from './words.js'
 
 export function nodeView(id) {
-  const m = cluster.byID.get(id)
+  const m = cluster.byID.get(id), left = cluster.left.find(m => m.id === id)
+  if (left) return [h('h1', null, whole(left.name)), h('p', { class: 'lead' }, 'This node has left the cluster: it was shut down', left.goneSince && ` at ${when(left.goneSince)}`, '.')]
   if (!m) return [h('h1', null, 'This node is not in the cluster.'), h('p', null, h('a', { href: link(['nodes']) }, 'All nodes'))]
   const running = watch([m]).sort((a, b) => (b.memory_bytes || 0) - (a.memory_bytes || 0)), activity = cluster.activity.get(id), known = activity && !activity.missed
   return [

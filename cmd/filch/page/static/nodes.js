@@ -4,7 +4,7 @@ import { alive, be, byWhom, cluster, condition, mostInDetail, watch } from './cl
 import { button, h, link, name, note, section, table, unknown } from './dom.js'
 import { ofNode } from './filter.js'
 import { runningTable } from './running.js'
-import { lossRows, troubleTable } from './trouble.js'
+import { leftRows, lossRows, troubleTable } from './trouble.js'
 import { count, grouped, inOrder, listed, many, partOf, plain, size, sum } from './words.js'
 
 const mostRows = 60, mostCommands = 5
@@ -12,6 +12,7 @@ const mostRows = 60, mostCommands = 5
 // A column has a title, the figure that it is sorted by, and whether the largest comes first. Nodes without the figure come last.
 const columns = [
   { title: 'Node', of: m => m.name },
+  { title: 'Rack', of: m => m.labels?.rack },
   { title: 'Cores', of: m => m.busy === null ? undefined : m.busy / m.cores, down: true, num: true },
   { title: 'CPU', of: m => m.cpu, down: true, num: true },
   { title: 'Memory in use', of: m => m.memory && m.memory.used / m.memory.all, down: true, num: true },
@@ -39,15 +40,22 @@ function head(column) {
 
 export function nodesView() {
   const { members } = cluster, up = members.filter(alive), shown = members.filter(m => ofNode(m, m.holders)), some = shown.filter(m => !m.gone).sort(compare), large = some.length > mostInDetail
-  const nodes = h('section', { class: 'nodes', 'data-key': 'nodes', 'aria-label': 'Nodes' },
-    some.length > 0 && table('Nodes', columns.slice(0, large ? -1 : undefined).map(head), some.slice(0, all ? Infinity : mostRows).map(m => row(m, !large)), { kind: large && 'many' }),
-    !all && some.length > mostRows && h('p', { class: 'more' }, button(`${count(some.length - mostRows)} more`, () => { all = true; repaint() })), !shown.length && note('No node matches the filter.'))
+  const left = cluster.left.filter(m => ofNode(m)), hasRacks = members.some(m => m.labels?.rack)
+  const heads = columns.slice(0, large ? -1 : undefined).filter(column => hasRacks || column.title !== 'Rack').map(head)
+  const nodes = h('section', { class: hasRacks ? 'nodes racks' : 'nodes', 'data-key': 'nodes', 'aria-label': 'Nodes' },
+    some.length > 0 && table('Nodes', heads, some.slice(0, all ? Infinity : mostRows).map(m => row(m, !large, hasRacks)), { kind: large && 'many' }),
+    !all && some.length > mostRows && h('p', { class: 'more' }, button(`${count(some.length - mostRows)} more`, () => { all = true; repaint() })), !shown.length && !left.length && note('No node matches the filter.'))
   const commands = some.length > 0 && memoryUsers(some)
   if (members.length <= mostInDetail) watch(members) // also those that the filter hides: it finds nodes by what they run
   return [
-    h('h1', null, up.length < members.length ? `${count(up.length)} of ${many(members.length, 'node')} ${be(up.length)} up.` : up.length === 1 ? `The only node ${be(1)} up.` : `All ${count(up.length)} nodes ${be()} up.`),
-    lead(up, shown.length < members.length && `The filter shows ${many(shown.length, 'node')}.`), troubleTable('Lost nodes', lossRows(shown)), large ? [commands, nodes] : [nodes, commands],
+    h('h1', null, headline(up.length, members.length, cluster.left.length)),
+    lead(up, shown.length < members.length && `The filter shows ${many(shown.length, 'node')}.`), troubleTable('Nodes that were lost or have left', [...lossRows(shown), ...leftRows(left)]), large ? [commands, nodes] : [nodes, commands],
   ]
+}
+
+function headline(up, all, left) {
+  if (up === all && !left) return up === 1 ? `The only node ${be(1)} up.` : `All ${count(up)} nodes ${be()} up.`
+  return `${up < all ? `${count(up)} of ` : ''}${many(all, 'node')} ${be(up)} up${left ? `, and ${many(left, 'has', 'have')} left` : ''}.`
 }
 
 function lead(up, filtered) {
@@ -71,10 +79,11 @@ const meter = (part, says) => h('div', { class: 'meter' }, h('div', { class: 'ba
 // untold stands for a figure that a node has not announced.
 export const untold = m => unknown(!alive(m) ? 'The node does not answer.' : m.gauges ? 'The node has not measured this value.' : 'The node runs an earlier release, or has not reported this value yet.')
 
-function row(m, withOwners) {
+function row(m, withOwners, withRack) {
   const figure = (says, value, bad) => h('td', { class: bad ? 'num bad' : 'num', 'data-says': says }, value || untold(m)), state = !alive(m) ? 'no answer' : m.conflict ? 'other release' : m.cordoned && 'cordoned'
   return h('tr', { 'data-key': m.id },
     h('th', { scope: 'row', class: 'pair' }, h('a', { href: link(['node', m.id]) }, name(m.name)), state && h('span', { class: m.cordoned ? 'near soft' : 'near bad' }, ' ', state)),
+    withRack && h('td', { class: 'in-rack soft', 'data-says': 'Rack' }, m.labels?.rack && name(m.labels.rack)),
     figure('Cores', m.busy !== null && meter(m.busy / m.cores, `${m.busy} of ${m.cores}`)), figure('CPU', m.cpu !== undefined && `${m.cpu} %`),
     figure('Memory', m.memory && meter(m.memory.used / m.memory.all, partOf(m.memory.used, m.memory.all))), figure('Free disk', m.disk && size(m.disk.free), m.filling), figure('Speed', m.speed !== undefined && m.speed.toFixed(2) + '×', m.slow),
     h('td', { class: 'gpus' }, devices(m)), withOwners && h('td', { class: 'by soft' }, owners(m).length > 0 && name(listed(owners(m), 1))))

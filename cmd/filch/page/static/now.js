@@ -25,7 +25,7 @@ export function nowView() {
       cluster.feeds.work.at > 0 && [waiting ? h('strong', null, many(waiting, 'task')) : 'Nothing', cluster.stale ? ' waited. ' : waiting > 1 ? ' wait. ' : ' waits. '],
       untold > 0 && `The load of ${many(untold, 'node')} is unknown. `, sure && 'Nothing failed and no node was lost in the last day.'),
     troubleTable('Problems in the last day', troubleRows(kinds)), unseen,
-    cluster.feeds.work.at > 0 && section('open', 'Jobs', tenantButtons(), some.length ? jobTable('Jobs', some.slice(0, mostJobs)) : note(words().length ? 'No job matches the filter.' : 'No job is in progress.'),
+    cluster.feeds.work.at > 0 && section('open', 'Jobs', tenantButtons(), some.length ? jobTable('Jobs', some.slice(0, mostJobs)) : words().length ? note('No job in progress matches the filter. ', h('a', { href: link(['jobs']) }, 'Search the finished jobs')) : note('No job is in progress.'),
       some.length > mostJobs && h('p', { class: 'more' }, h('a', { href: link(['jobs']) }, `${count(some.length - mostJobs)} more`))),
     members.length > 1 && steals(shown),
     shown.length > mostInDetail ? strips(shown) : chart(shown),

@@ -1,78 +1,95 @@
 // What a task prints, which is followed while the page shows it.
-import { called, command, hint } from './act.js'
-import { ask, repaint } from './ask.js'
-import { jobPath } from './cluster.js'
-import { button, h, section } from './dom.js'
+import { cancelTask, command, hint, retryTask } from './act.js'
+import { ask, pause, repaint } from './ask.js'
+import { called, jobPath } from './cluster.js'
+import { allLines, button, h, section } from './dom.js'
 import { plain } from './words.js'
 
-const mostShown = 1 << 20 // characters
+const mostShown = 1 << 20 // characters of each stream
 
-let shown = { job: '', task: -1, length: 0 }, wraps = true, asks = null
+// Nodes store the two streams separately, so the order between them is not known.
+const streams = { stdout: 'Standard output', stderr: 'Standard error' }
+
+let shown = { job: '', task: -1 }, wraps = true, asks = null
 
 // outputOf shows the output of a job's task. about is the task as its home lists it, if that is known.
 export function outputOf(job, task, about) {
   follow(job.id, task)
   about = shown.task === task && shown.ended || about
   const how = about?.state === 'failed' && [`failed with exit ${about.exit}`, about.host && ` on ${about.host}`, about.reason && `: ${about.reason}`].filter(Boolean).join('')
-  return section('output', `Output of task ${task}`, [how && h('span', { class: 'bad' }, plain(how)), h('span', { class: 'soft' }, shown.says),
-    h('span', { class: 'acts push' }, button('Wrap lines', () => { wraps = !wraps; repaint() }, { 'aria-pressed': String(wraps) }),
+  const isOver = job.ended || about?.ended, canRetry = ['failed', 'cancelled'].includes(about?.state)
+  return section('output', `Output of task ${task}`, [how && h('span', { class: 'bad' }, plain(how)), about?.state === 'cancelled' && h('span', null, 'cancelled'), h('span', { class: 'soft' }, shown.says),
+    h('span', { class: 'acts push', 'data-key': 'acts' }, !isOver && cancelTask(job, task), canRetry && retryTask(job, task), button('Wrap lines', () => { wraps = !wraps; repaint() }, { 'aria-pressed': String(wraps), 'data-key': 'wrap' }),
       hint('Full output', 'The full output of the task', 'If the output is very long, only its beginning and end are stored.', command('filch', 'logs', `${called(job)}/${task}`)))],
-  about?.runs && h('p', null, h('code', null, plain(about.runs))), h('pre', { id: 'out', 'data-keep': '', 'data-key': `${job.id}/${task}`, tabindex: '0', 'aria-label': 'Output', class: wraps && 'wrap' }))
+  about?.runs && h('p', null, allLines(about.runs)), h('div', { id: 'out', 'data-keep': '', 'data-key': `${job.id}/${task}`, class: wraps && 'wrap' }))
 }
 
 // leave ends what follows an output.
 export function leave() {
   asks?.abort()
   asks = null
-  shown = { job: '', task: -1, length: 0 }
+  shown = { job: '', task: -1 }
 }
+
+const rest = () => new Promise(done => setTimeout(done, pause))
+
+const whyEmpty = o => o.stdout_bytes + o.stderr_bytes > 0 ? 'the output is no longer stored' : o.state === 'cancelled' ? 'no output is stored' : 'the task printed nothing'
 
 // follow asks for what a task prints until it has ended or another one is shown. Each question is short, since browsers allow few at a time.
 async function follow(id, task) {
   if (shown.job === id && shown.task === task) return
   leave()
-  const me = shown = { job: id, task, length: 0, says: 'asking …' }, signal = (asks = new AbortController()).signal
-  const decoders = () => ({ stdout: new TextDecoder(), stderr: new TextDecoder() })
-  let seen = '0', after = 0, decode = decoders()
+  const me = shown = { job: id, task, says: 'asking …' }, signal = (asks = new AbortController()).signal
+  const newWriters = () => Object.keys(streams).map(writer)
+  let seen = '0', after = 0, writers = newWriters(), hasOutput = false
   while (!signal.aborted) {
     try {
       const is = await ask(`${jobPath(id)}/outputs?tasks=${task}&after=${after}&seen=${encodeURIComponent(seen)}&timeout=1`, { signal })
       for (const o of [...is.running || [], ...is.outputs || []]) {
         if (o.again) {
           document.getElementById('out')?.replaceChildren()
-          decode = decoders()
+          writers = newWriters()
         }
-        for (const stream of ['stdout', 'stderr']) write(me, decode[stream].decode(Uint8Array.from(atob(o[stream] || ''), c => c.charCodeAt(0)), { stream: true }), stream === 'stderr')
+        for (const write of writers) write(o)
+        hasOutput ||= Boolean(o.stdout || o.stderr)
       }
-      const ended = is.outputs?.length > 0 || is.over, says = ended ? me.length ? '' : 'the task printed nothing' : is.running?.length || me.length ? 'updates while the task runs' : 'no output yet'
+      const ended = is.outputs?.[0], says = ended ? hasOutput ? '' : whyEmpty(ended) : is.running?.length || hasOutput ? 'updates while the task runs' : 'no output yet'
       seen = is.seen || seen
       after = is.after
-      me.ended = is.outputs?.[0]
-      if (me.says !== says) {
+      me.ended = ended
+      if (me.says !== says || ended) {
         me.says = says
         repaint()
       }
       if (ended) return
+      if (is.over) await rest() // the job is stuck, and its home answers at once
     } catch (e) {
       if (signal.aborted) return
       me.says = plain(e.message)
       repaint()
-      await new Promise(done => setTimeout(done, 2000))
+      await rest()
     }
   }
 }
 
-// write appends text, without the sequences that colour a terminal, and keeps the end in view if it was.
-function write(me, text, isError) {
-  const out = document.getElementById('out')
-  text = text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]|\x1b[@-Z\\-_]/g, '').replace(/\r\n/g, '\n')
-  if (!out || !text) return
-  const atEnd = out.scrollHeight - out.scrollTop - out.clientHeight < 30
-  out.append(isError ? h('span', { class: 'err' }, text) : text)
-  me.length += text.length
-  while (me.length > mostShown && out.childNodes.length > 1) {
-    me.length -= out.firstChild.textContent.length
-    out.firstChild.remove()
+// lastState is what remains of a line that a command has redrawn after carriage returns, as progress bars do.
+const lastState = line => line.split('\r').findLast(Boolean) || ''
+
+// writer returns a function that shows what is new of one stream in an answer, without the sequences that colour a terminal. It keeps the end in view if it was.
+function writer(stream) {
+  const decoder = new TextDecoder(), lastLine = new Text(), pre = h('pre', { tabindex: '0', 'aria-label': streams[stream] }, lastLine)
+  const part = h('div', null, h('h3', null, streams[stream]), pre)
+  let unfinished = '', length = 0 // the line that may still change; the length of the others
+  return output => {
+    if (!output[stream]) return
+    if (!part.isConnected) document.getElementById('out')?.[stream === 'stdout' ? 'prepend' : 'append'](part)
+    const text = unfinished + decoder.decode(Uint8Array.from(atob(output[stream]), c => c.charCodeAt(0)), { stream: true })
+    const lines = text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]|\x1b[@-Z\\-_]/g, '').split('\n'), last = lines.pop()
+    const finished = lines.map(line => lastState(line) + '\n').join(''), atEnd = pre.scrollHeight - pre.scrollTop - pre.clientHeight < 30
+    if (finished) lastLine.before(finished)
+    lastLine.data = lastState(last).slice(-mostShown)
+    unfinished = lastLine.data + (last.endsWith('\r') ? '\r' : '')
+    for (length += finished.length; length > mostShown && pre.childNodes.length > 2; pre.firstChild.remove()) length -= pre.firstChild.length
+    if (atEnd) pre.scrollTop = pre.scrollHeight
   }
-  if (atEnd) out.scrollTop = out.scrollHeight
 }

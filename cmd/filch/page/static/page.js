@@ -1,7 +1,7 @@
 // The page of "filch web": which view is shown, and the keys.
 import { tell } from './act.js'
 import { showAge } from './age.js'
-import { askDue, drawing, onChange, repaint, takeToken } from './ask.js'
+import { askDue, drawing, onChange, repaint } from './ask.js'
 import { paintAll } from './chart.js'
 import { cluster, look } from './cluster.js'
 import { h, morph, name } from './dom.js'
@@ -12,6 +12,7 @@ import { nodeView } from './node.js'
 import { nodesView } from './nodes.js'
 import { nowView } from './now.js'
 import { leave } from './output.js'
+import { takeToken } from './token.js'
 import { many } from './words.js'
 
 const tick = 250 // ms between two checks for what is due, and for the age
@@ -72,12 +73,25 @@ function source() {
 
 let last = '', linked = null // the view before; the filter that a link has set, which ends with that view
 
+const findsJobs = find.placeholder
+let searched = '', outside = '' // the job whose tasks the filter searches, if any; the filter of the other views meanwhile
+
+// searchIn gives the tasks of each job a filter of their own: the words that have found a job would hide its tasks.
+function searchIn(job) {
+  if (job === searched) return
+  if (!searched) outside = find.value
+  find.value = job ? '' : outside
+  find.placeholder = job ? 'input, node, state …  /' : findsJobs
+  searched = job
+}
+
 function arrive() {
   takeToken()
   const { page, rest, query } = where(), at = [page, ...rest].join('/')
   if (at !== last) scrollTo(0, 0)
+  if (at !== last && find.value === linked) find.value = ''
+  searchIn(page === 'job' && rest[0] || '')
   if (query.has('find')) find.value = linked = query.get('find')
-  else if (at !== last && find.value === linked) find.value = ''
   last = at
   repaint()
 }

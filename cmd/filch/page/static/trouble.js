@@ -1,7 +1,7 @@
 // Trouble of the last day, in so few rows that they stand above the fold. The filter hides none of it: it may have been typed hours ago.
 import { steerNode } from './act.js'
 import { feed } from './ask.js'
-import { alive, be, cluster, failedJobs, jobPath } from './cluster.js'
+import { alive, be, cluster, failedJobs, isScheduled, jobPath, unrepaired } from './cluster.js'
 import { h, link, name, table } from './dom.js'
 import { ago, count, grouped, listed, many, plain, since, size, span, sum, when } from './words.js'
 
@@ -55,14 +55,19 @@ export function toFailure(j) {
 function failedRow(j) {
   const first = j.first_failed?.[0]
   const how = first ? [j.failed > 1 && 'first', first.host && `on ${first.host},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`, words = first && (lastWords(j, first) || first.reason)
-  return { ...toFailure(j), what: `${count(j.failed)} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home node ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
+  return { ...toFailure(j), what: `${count(unrepaired(j))} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home node ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
 }
 
 const diskRow = m => ({ ...toNode(m), what: 'disk is filling', why: m.disk && `${size(m.disk.free)} of ${size(m.disk.all)} free` + (m.disk.fullIn > 0 ? `, full in about ${span(m.disk.fullIn)} at this rate` : '') })
 const slowRow = m => ({ ...toNode(m), what: 'slow', why: m.speed > 0 && `takes ${(1 / m.speed).toFixed(1)} times as long as other nodes for tasks of the same jobs` })
 const lostRow = j => ({ ...toJob(j), what: `home ${j.lost}`, why: `at the last report from ${j.home}, ${j.tasks > 0 ? `${count(j.waiting)} of ${many(j.tasks, 'task')}` : 'the job'} had not finished` })
 const stuckRow = j => ({ ...toJob(j), what: j.state === 'running' ? 'cannot start' : j.state, why: j.paused || j.waits, when: j.state === 'running' && 'since ' + when(j.from) })
-const backRow = m => ({ ...toNode(m), what: 'was gone', calm: true, why: `for ${span((new Date(m.back) - new Date(m.at)) / 1000)}, and is back` + (m.times > 1 ? `; ${m.times} times in the last day` : ''), when: ago(m.at) })
+const leftRow = m => ({ ...toNode(m), what: 'has left', calm: true, why: 'it was shut down', when: m.goneSince && ago(m.goneSince) })
+
+function backRow(m) {
+  const why = m.crashed ? 'it stopped without shutting down, and has started again' : `for ${span((new Date(m.back) - new Date(m.at)) / 1000)}, and is back`
+  return { ...toNode(m), what: m.crashed ? 'crashed' : 'was gone', calm: true, why: why + (m.times > 1 ? `; ${m.times} times in the last day` : ''), when: ago(m.at) }
+}
 
 // returned are the nodes that were lost in the last day and are back.
 function returned() {
@@ -73,12 +78,12 @@ function returned() {
 // troubles returns each kind of trouble that there is, the worst first. headline is its part of a sentence.
 export function troubles() {
   const { members, jobs } = cluster, gone = members.filter(m => m.gone), old = cluster.stale
-  const stuck = j => !j.lost && (j.state !== 'running' || j.waits && !j.running && !j.begins && j.waiting === j.tasks && since(j.from) > longWait)
+  const stuck = j => !j.lost && !isScheduled(j) && (j.state !== 'running' || j.waits && !j.running && j.waiting === j.tasks && since(j.from) > longWait)
   return [
     { all: gone.length ? [gone] : [], one: goneRow, headline: () => `${count(gone.length)} of ${many(members.length, 'node')} ${be(gone.length)} gone` },
     { all: members.filter(m => m.state === 'suspect'), one: m => ({ ...toNode(m), what: 'does not answer', why: 'other nodes are trying to reach it' }), several: nodesAre('do not answer', { find: 'suspect' }),
       headline: !gone.length && (n => `${count(n)} of ${many(members.length, 'node')} ${old ? 'did' : n === 1 ? 'does' : 'do'} not answer`) },
-    { all: failedJobs(), one: failedRow, several: (all, shown) => jobsAre(`${count(sum(all, j => j.failed))} failed`, 'failed')(all, shown), headline: n => `${many(n + cluster.failures.more, 'job')} had failures` },
+    { all: failedJobs(), one: failedRow, several: (all, shown) => jobsAre(`${count(sum(all, unrepaired))} failed`, 'failed')(all, shown), headline: n => `${many(n + cluster.failures.more, 'job')} had failures` },
     { all: jobs.filter(j => j.lost), one: lostRow, several: jobsAre('home is gone', 'gone') },
     { all: members.filter(m => m.filling), one: diskRow, several: nodesAre('disk is filling', { find: 'filling' }), headline: n => `${many(n, 'disk')} ${be(n)} filling` },
     { all: jobs.filter(stuck), one: stuckRow, several: jobsAre('cannot continue', 'waits') },
@@ -106,6 +111,9 @@ export function lossRows(shown) {
   const gone = shown.filter(m => m.gone), back = returned().filter(b => shown.some(m => m.id === b.id))
   return [...gone.length <= mostNamed ? gone.map(m => goneRow([m])) : byRack(gone).map(row), ...back.length <= mostNamed ? back.map(backRow) : [{ of: many(back.length, 'node'), what: 'were gone', calm: true, when: ago(back[0].at), why: listed(back.map(m => m.name), 40), whole: true }]]
 }
+
+// leftRows are the rows for nodes that have shut down.
+export const leftRows = all => all.length <= mostNamed ? all.map(leftRow) : [{ of: many(all.length, 'node'), what: 'have left', calm: true, why: listed(all.map(m => m.name), 40), whole: true }]
 
 // nodeRows are the troubles of one node.
 export const nodeRows = m => [m.gone && goneRow([m]), m.filling && diskRow(m), m.slow && slowRow(m), m.conflict && { of: m.name, what: 'other release', why: m.conflict }, ...returned().filter(b => b.id === m.id).map(backRow)].filter(Boolean).map(row => ({ ...row, to: null }))

@@ -1,7 +1,13 @@
 // Numbers, times and lists as text.
 
-// plain replaces letters that cannot be seen or that turn the text around.
-export const plain = text => String(text ?? '').replace(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
+// plain returns a text for one line. It replaces letters that cannot be seen or that turn the text around, unless they are a part of an emoji.
+export function plain(text) {
+  const all = String(text ?? ''), standIn = letter => ({ '\n': '↵', '\t': ' ' })[letter] || '?'
+  return /[\p{C}\p{Zl}\p{Zp}]/u.test(all) ? all.replace(/(\p{RGI_Emoji})|[\p{C}\p{Zl}\p{Zp}]/gv, (letter, emoji) => emoji || standIn(letter)) : all
+}
+
+// lines is like plain, but keeps line breaks and tabs.
+export const lines = text => String(text ?? '').replace(/[^\n\t]+/g, plain)
 
 // userName marks a user's number, which a machine without user names reports, and which would look like a count.
 export const userName = user => /^\d+$/.test(user) ? `user ${user}` : user
@@ -66,7 +72,7 @@ export const clock = time => new Date(time).toTimeString().slice(0, 8)
 // when is a time to the minute, with its day unless that is today.
 export function when(time) {
   const at = new Date(time), today = at.toDateString() === new Date().toDateString()
-  return (today ? '' : at.toLocaleDateString('en', since(time) < 6 * 86400 ? { weekday: 'short' } : { month: 'short', day: 'numeric' }) + ' ') + clock(at).slice(0, 5)
+  return (today ? '' : at.toLocaleDateString('en', Math.abs(Date.now() - at) < 6 * 86400e3 ? { weekday: 'short' } : { month: 'short', day: 'numeric' }) + ' ') + clock(at).slice(0, 5)
 }
 
 // ago is how long ago a time was; after an hour, the time itself.
