@@ -42,7 +42,7 @@ func TestFailedTasksRunAgain(t *testing.T) {
 	)
 	nodes[0].submitIn(t, dir, "--name", "wish", "--", "test -e better")
 	check(step{0, "wait last", 1, ""}, step{1, "explain n0/wish/0", 0, "/1.3/0\n"}, step{0, "retry all", 0, "/1.4\n"}, step{0, "wait last", 1, ""}, step{0, "retry 1-2", 255, ""})
-	if out, _, _ := nodes[0].jobVerb(t, "jobs", "--state", "failed"); strings.Count(out, "\n") != 4 {
+	if out, _, _ := nodes[0].jobVerb(t, "jobs", "--state", "failed"); strings.Count(out, "\n") != 5 || !strings.HasSuffix(out, "1.1: 2 of 2 failed tasks succeeded in a retry\n") {
 		t.Errorf("jobs --state failed: %s", out)
 	}
 }
