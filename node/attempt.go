@@ -95,13 +95,14 @@ func reuseOrNewAttempt(ctx context.Context, n *Node, t *function.Task) *attempt 
 	return at
 }
 
-// joinTree adds a child to its caller's tree, or starts a new tree if another context lies between the two.
-func (a *attempt) joinTree() {
+// joinTree adds a child to its caller's tree, or starts a new tree in room if another context lies between the two.
+func (a *attempt) joinTree(room *callTree) {
 	if a.parentCtx == context.Context(a.caller) {
 		a.tree = a.caller.tree
 		return
 	}
-	a.tree = &callTree{baseCtx: a.parentCtx, engineAttempt: a.caller.tree.engineAttempt}
+	room.baseCtx, room.engineAttempt = a.parentCtx, a.caller.tree.engineAttempt
+	a.tree = room
 }
 
 type attemptKey struct{}

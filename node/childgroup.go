@@ -1,44 +1,101 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 )
 
 // A childGroup is the context of children that fail together, as those of a MapSlice inside a function do. The first
 // child that fails cancels the group itself, because its parent may be busy with a sibling for a long time.
+//
+// A recursion has a group at each level. A nested group creates its cancellable context only when Done or a failure needs
+// it, and until then has the state of the outermost group.
 type childGroup struct {
-	context.Context
-	cancel      context.CancelFunc
+	caller      *attempt    // the function that starts the children
+	outer       *childGroup // the group of which caller is a member; nil if this group is not nested
+	outermost   *childGroup
+	ownCtx      atomic.Pointer[ownContext] // set from the start unless the group is nested
 	firstFailed atomic.Pointer[untypedFuture]
+	hasEnded    atomic.Bool
+	hasFailures atomic.Bool // only in the outermost group: a group below it has been cancelled before its children ended
 }
 
-func newChildGroup(ctx context.Context) *childGroup {
-	g := new(childGroup)
-	g.Context, g.cancel = context.WithCancel(ctx)
+func newChildGroup(ctx context.Context, caller *attempt) *childGroup {
+	g, own := &childGroup{caller: caller}, new(ownContext)
+	own.Context, own.cancel = context.WithCancelCause(ctx)
+	g.outermost = g
+	g.ownCtx.Store(own)
 	return g
 }
 
-// groupParent returns the context from which a MapSlice that is called with ctx derives its group.
+// groupForSlice returns the group for a MapSlice that the function caller has called with ctx.
 //
 // A member of a group has no Future that a program could cancel, and it cannot return while its own goroutine is in
 // MapSlice. Only its group can cancel it meanwhile, so the new group does not need the member's own context, which is costly.
-func groupParent(ctx context.Context) context.Context {
-	a, ok := ctx.(*attempt)
-	if !ok || a.returned.Load() || !a.onOwnGoroutine() {
-		return ctx
+func groupForSlice(ctx context.Context, caller *attempt) *childGroup {
+	outer, isMember := caller.parentCtx.(*childGroup)
+	if isMember && ctx == context.Context(caller) && !caller.returned.Load() && caller.onOwnGoroutine() {
+		return &childGroup{caller: caller, outer: outer, outermost: outer.outermost}
 	}
-	if group, ok := a.parentCtx.(*childGroup); ok {
-		return context.WithValue(group, attemptKey{}, a)
+	return newChildGroup(ctx, caller)
+}
+
+// Deadline implements context.Context.
+func (g *childGroup) Deadline() (time.Time, bool) { return g.outermost.ownCtx.Load().Deadline() }
+
+// Done implements context.Context.
+func (g *childGroup) Done() <-chan struct{} { return g.ensureOwnContext().Done() }
+
+// Err implements context.Context.
+func (g *childGroup) Err() error {
+	if g.ownCtx.Load() != nil || g.hasEnded.Load() || g.outermost.hasFailures.Load() || g.outermost.Err() != nil {
+		return g.ensureOwnContext().Err()
 	}
-	return ctx
+	return nil
+}
+
+// Value implements context.Context.
+func (g *childGroup) Value(key any) any {
+	if _, ok := key.(attemptKey); ok {
+		return g.caller
+	}
+	return cmp.Or(g.ownCtx.Load(), g.outermost.ownCtx.Load()).Value(key)
+}
+
+// ensureOwnContext returns the group's cancellable context, and creates it on first use.
+func (g *childGroup) ensureOwnContext() *ownContext {
+	if g.ownCtx.Load() == nil {
+		own := new(ownContext)
+		own.Context, own.cancel = context.WithCancelCause(g.outer.ensureOwnContext().Context)
+		if !g.ownCtx.CompareAndSwap(nil, own) {
+			own.cancel(nil)
+		}
+	}
+	own := g.ownCtx.Load()
+	if g.hasEnded.Load() {
+		own.cancel(nil)
+	}
+	return own
+}
+
+// end cancels the group's context. isComplete says that all children have returned, so that no nested group is left.
+func (g *childGroup) end(isComplete bool) {
+	if !isComplete {
+		g.outermost.hasFailures.Store(true)
+	}
+	g.hasEnded.Store(true)
+	if own := g.ownCtx.Load(); own != nil {
+		own.cancel(nil)
+	}
 }
 
 // fail records that a child has ended with an error, and cancels its siblings.
 func (g *childGroup) fail(child *untypedFuture) {
 	g.firstFailed.CompareAndSwap(nil, child)
-	g.cancel()
+	g.end(false)
 }
 
 // hasFailed reports whether a child has failed. g may be nil.
@@ -91,14 +148,15 @@ func firstFailure[R any](ctx context.Context, g *childGroup, children []*Future[
 const maxChildWindow = 512
 
 func (s *typedSlices[A, R]) mapAsChildren(ctx context.Context, n *Node, o []CallOption, most int) error {
-	group, in := newChildGroup(groupParent(ctx)), s.in
-	defer group.cancel()
-	if above := attemptOf(ctx); above.onOwnGoroutine() {
+	above := attemptOf(ctx)
+	group, in := groupForSlice(ctx, above), s.in
+	defer func() { group.end(len(s.out) == len(in)) }()
+	if above.onOwnGoroutine() {
 		previous := above.stack.SetTaskContext(group)
 		defer above.stack.SetTaskContext(previous)
 	}
 	s.out = make([]R, 0, len(in))
-	window := make([]*Future[R], 0, min(most, len(in)))
+	window := make([]*Future[R], 0, 8) // a constant size keeps the window of a small slice on the stack
 	for i := 0; i < len(in) || len(window) > 0; {
 		for i < len(in) && len(window) < most {
 			child := s.f.Go(group, n, in[i], o...)

@@ -33,14 +33,14 @@ var allocs = Define("test/allocs", func(ctx context.Context, n int) (float64, er
 	return testing.AllocsPerRun(n, func() { benchSame.Go(ctx, nil, 1).Wait(ctx) }), nil
 })
 
-// TestANestedMapSliceAllocatesOneContext. A recursion pays this cost at every level.
-func TestANestedMapSliceAllocatesOneContext(t *testing.T) {
+// TestANestedMapSliceAllocatesNoContext. A recursion pays this cost at every level.
+func TestANestedMapSliceAllocatesNoContext(t *testing.T) {
 	n, err := Start(t.Context(), Config{Workers: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer n.Drain(context.Background())
-	const levels, limit = 100, 16
+	const levels, limit = 100, 8
 	perRecursion := testing.AllocsPerRun(20, func() {
 		if _, err := nestMapSlices.Call(t.Context(), n, levels); err != nil {
 			t.Error(err)

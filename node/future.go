@@ -271,10 +271,8 @@ func (f *untypedFuture) isCancelledWith(ctx context.Context) bool {
 	if a, ok := ctx.(*attempt); ok {
 		return a == f.child.caller
 	}
-	if ctx.Done() == nil {
-		return true
-	}
-	return reflect.TypeOf(ctx).Comparable() && ctx == f.child.parentCtx
+	isParent := reflect.TypeOf(ctx).Comparable() && ctx == f.child.parentCtx
+	return isParent || ctx.Done() == nil // Done may allocate a channel
 }
 
 // waitLendingCore waits for the call and lends the core to other work in the meantime.

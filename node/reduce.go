@@ -108,7 +108,7 @@ func (r *reduction[A, R]) reduce(ctx context.Context, in []A) (all R, err error)
 	for in = in[1:]; len(in) > 0 && !group.hasFailed(); {
 		if len(in) > 1 && Hungry(ctx) {
 			if group == nil {
-				group = newChildGroup(ctx) // it ends with the call
+				group = newChildGroup(ctx, self) // it ends with the call
 			}
 			half := len(in) / 2
 			part := r.batchFunc.Go(group, nil, in[half:])
