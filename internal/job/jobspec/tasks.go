@@ -94,18 +94,22 @@ func RestoreArray(s *home.Series) {
 // tableSeries returns a series that builds each command of a table (a template and its values) on demand. The series
 // has no Record, so the journal stores the commands themselves, in the format that every release reads.
 func tableSeries(table *control.CommandTable) (*home.Series, error) {
-	s := &home.Series{N: table.Len(), Make: func(i int) ([]byte, error) {
+	encode := func(to []byte, i int) ([]byte, error) {
 		one := table.At(i)
 		body := command.Body{Argv: one.Argv, Line: one.Line, Seq: uint64(i + 1)}
-		return body.Append(nil)
-	}}
+		return body.Append(to)
+	}
+	s := &home.Series{N: table.Len()}
+	var body []byte
 	for i := range s.N {
-		body, err := s.Make(i)
-		if err != nil {
+		var err error
+		if body, err = encode(body[:0], i); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i+1, err)
 		}
 		s.Size += int64(len(body))
 	}
+	usualSize := s.Size/int64(s.N) + 8 // so that most bodies need one allocation
+	s.Make = func(i int) ([]byte, error) { return encode(make([]byte, 0, usualSize), i) }
 	return s, nil
 }
 

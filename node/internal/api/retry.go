@@ -68,10 +68,16 @@ func tasksToRetry(j *home.Job, which control.Retrying) ([]int, error) {
 	states := apiview.RetriedStates(which.States)
 	const atOnce = 4096
 	var some []int
-	for from := 0; from < j.Len(); from += atOnce {
-		for _, o := range j.Outcomes(from, atOnce) {
-			if o.State != 0 && which.Tasks.Has(o.Index) && slices.Contains(states, apiview.TaskState(o.State)) && (o.State == task.Done || !j.Anew(o.Index)) {
-				some = append(some, o.Index)
+	ranges := which.Tasks
+	if len(ranges) == 0 {
+		ranges = control.Tasks{{Last: j.Len() - 1}}
+	}
+	for _, r := range ranges {
+		for from := r.First; from <= r.Last; from += atOnce {
+			for _, o := range j.Outcomes(from, min(atOnce, r.Last-from+1)) {
+				if o.State != 0 && slices.Contains(states, apiview.TaskState(o.State)) && (o.State == task.Done || !j.Anew(o.Index)) {
+					some = append(some, o.Index)
+				}
 			}
 		}
 	}
