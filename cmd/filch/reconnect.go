@@ -26,7 +26,7 @@ type jobClient struct {
 	restartTimeout time.Duration // how long to wait for the node to come back
 	notices        io.Writer
 
-	hasListedOutcome bool // job comes from the node's list of jobs, and had already ended
+	hasOutcome bool // job had already ended when the client was created
 
 	printedWarnings sync.Map // the lines of control.Job.Warning that the user has seen
 }
@@ -49,9 +49,9 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 // asks for the job at least once.
 func newJobClientUntil(ctx, timeoutCtx context.Context, node *control.Client, verb string, job selector.Job, notices io.Writer) (*jobClient, error) {
 	l := &jobClient{node: node, verb: verb, jobDisplayName: job.Name, restartTimeout: nodeRestartTimeout, notices: notices}
-	if j := job.ListEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
+	if j := job.ListEntry; j != nil && isAtHome(j) {
 		// Reuse the list entry, to avoid one request for each of possibly thousands of jobs.
-		l.job, l.hasListedOutcome = *j, j.Ended != nil
+		l.job, l.hasOutcome = *j, j.Ended != nil
 		return l, nil
 	}
 	l.job.ID = job.ID
@@ -60,7 +60,7 @@ func newJobClientUntil(ctx, timeoutCtx context.Context, node *control.Client, ve
 		refusal := new(control.Error)
 		isMoving := control.CodeOf(err) == control.CodeMoving
 		if !errors.As(err, &refusal) || refusal.Status != http.StatusServiceUnavailable && !isMoving {
-			l.job = d.Job
+			l.job, l.hasOutcome = d.Job, d.Ended != nil && isAtHome(&d.Job)
 			return l, job.WithHomeName(err)
 		}
 		if !notified && isMoving {
@@ -72,6 +72,11 @@ func newJobClientUntil(ctx, timeoutCtx context.Context, node *control.Client, ve
 			return l, err
 		}
 	}
+}
+
+// isAtHome reports whether the node that has described a job is in charge of it.
+func isAtHome(j *control.Job) bool {
+	return j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff
 }
 
 // printNotice prints a line about the job, prefixed with the verb and the job's name.

@@ -102,8 +102,13 @@ has to be installed there. "filch help run" explains the syntax, which is that o
 A node is a filch process that shares work with the other nodes of its cluster. A task is one command, and a job is a
 set of tasks that you submit together.`
 
-// newRootCmd returns the root command with all verbs. If args begins with "run" or "exec", it adds only that verb,
-// because defining the flags of all other verbs would take a tenth of the time of a short run.
+// scriptedVerbs has the constructors of the verbs that scripts call many times.
+var scriptedVerbs = map[string]func() *cobra.Command{
+	"run": run.NewRunCmd, "exec": run.NewExecCmd, "submit": submit.NewCmd, "jobs": newJobsCmd, "logs": newLogsCmd, "wait": newWaitCmd,
+}
+
+// newRootCmd returns the root command with all verbs. If args begins with one of scriptedVerbs, it adds only that verb,
+// because defining the flags of all other verbs would take a tenth of the time of a short call.
 func newRootCmd(args ...string) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "filch",
@@ -115,15 +120,9 @@ func newRootCmd(args ...string) *cobra.Command {
 	root.SetFlagErrorFunc(cli.ExplainFlagError)
 	root.SetHelpFunc(printHelp)
 	root.SetHelpCommand(newHelpCmd())
-	if len(args) > 0 {
-		switch args[0] {
-		case "run":
-			root.AddCommand(run.NewRunCmd())
-			return root
-		case "exec":
-			root.AddCommand(run.NewExecCmd())
-			return root
-		}
+	if len(args) > 0 && scriptedVerbs[args[0]] != nil {
+		root.AddCommand(scriptedVerbs[args[0]]())
+		return root
 	}
 	// This flag exists only for the help and for completion. commandForProgram rewrites it to the verb "version".
 	root.Flags().Bool("version", false, "print filch's version")

@@ -118,7 +118,7 @@ const finalStatusTimeout = time.Second
 // the job was still unfinished at that point. While it waits, it tells the user why idle nodes do not take the job's
 // tasks. It returns an error if no node can run them.
 func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedOut bool, err error) {
-	if l.hasListedOutcome {
+	if l.hasOutcome {
 		return l.job, false, nil // the node may have forgotten the job while filch waited for earlier jobs
 	}
 	waiting, abort := context.WithCancelCause(timeoutCtx)

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // This file finds the columns that a command names in tables as spreadsheets save them. A file alone does not show how
@@ -58,11 +59,13 @@ func (t *columnReader) isAdaptable() bool {
 }
 
 // sepLinePattern matches the line with which a file tells Excel its separator.
-var sepLinePattern = regexp.MustCompile(`^(?i)"?sep=([^"])"?[,;\t ]*$`)
+var sepLinePattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?i)"?sep=([^"])"?[,;\t ]*$`)
+})
 
 // followSepLine reads the header again from the next record if the first one declares the separator.
 func (t *columnReader) followSepLine() error {
-	match := sepLinePattern.FindStringSubmatch(t.headerRecord)
+	match := sepLinePattern().FindStringSubmatch(t.headerRecord)
 	if match == nil {
 		return nil
 	}
@@ -180,7 +183,9 @@ func (t *columnReader) lateHeaderError(name string) error {
 }
 
 // decimalCommaPattern matches a number with a decimal comma.
-var decimalCommaPattern = regexp.MustCompile(`^[-+]?[0-9.]+,[0-9]+(?:[eE][-+]?[0-9]+)?$`)
+var decimalCommaPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[-+]?[0-9.]+,[0-9]+(?:[eE][-+]?[0-9]+)?$`)
+})
 
 // checkRow examines the most recently read row of a table for signs that its header was misread. They are errors if
 // FindColumns chose the reading. Otherwise the user chose it, and gets a hint.
@@ -200,7 +205,7 @@ func (t *columnReader) checkRow(columns []string) error {
 		t.hintOnce("%s has %d columns, but the header has %d: %s", t.position(), len(columns), n, remedy)
 	}
 	if (isAdapted || t.hasSepLine) && t.splitter.separator != "," {
-		if i := slices.IndexFunc(columns, decimalCommaPattern.MatchString); i >= 0 {
+		if i := slices.IndexFunc(columns, decimalCommaPattern().MatchString); i >= 0 {
 			t.hintOnce("%s has the value %s, which commands get unchanged: if they need a decimal point, save the table with decimal points", t.position(), columns[i])
 		}
 	}

@@ -382,7 +382,9 @@ func (l *Language) staysText(f placeholder, before string) bool {
 
 // columnNamePattern matches text that looks like a reference to a named column, such as {first name.}. It skips braces
 // after characters that give them a meaning to a shell or another program, as in ${x}.
-var columnNamePattern = regexp.MustCompile(`(?:^|[^$%@#\\{])\{([\pL_][\pL\pN_-]*(?: [\pL\pN_-]+)*)(?:/?\.|//?)?\}`)
+var columnNamePattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?:^|[^$%@#\\{])\{([\pL_][\pL\pN_-]*(?: [\pL\pN_-]+)*)(?:/?\.|//?)?\}`)
+})
 
 // awkKeywords lists words that may begin an awk block, which must not be mistaken for a column name.
 var awkKeywords = strings.Fields("print printf next nextfile exit return break continue getline delete if for while do")
@@ -410,7 +412,7 @@ func (l *Language) columnReferences(templates []string) (names []string) {
 		parts, _, _ := nameless.splitParts(text) // parsing the template reports any error
 		for _, p := range parts {
 			// The pattern includes the character before a name, so adjacent names need one between them.
-			for _, match := range columnNamePattern.FindAllStringSubmatch(strings.ReplaceAll(p.text, "}{", "} {"), -1) {
+			for _, match := range columnNamePattern().FindAllStringSubmatch(strings.ReplaceAll(p.text, "}{", "} {"), -1) {
 				if name := match[1]; !isAwkBlock(name) && !slices.Contains(names, name) {
 					names = append(names, name)
 				}
@@ -427,7 +429,7 @@ func (l *Language) checkColumnNames(parts []templatePart) error {
 		return nil
 	}
 	for _, p := range parts {
-		for _, name := range columnNamePattern.FindAllStringSubmatch(p.text, -1) {
+		for _, name := range columnNamePattern().FindAllStringSubmatch(p.text, -1) {
 			if !isAwkBlock(name[1]) {
 				return fmt.Errorf("{%s}: no input column has this name; the columns are %q. If you mean literal text, put a space after the opening brace", name[1], l.columnNames)
 			}

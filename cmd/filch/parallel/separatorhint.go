@@ -17,7 +17,7 @@ func (t *columnReader) checkSeparators(record string) {
 		return
 	}
 	t.checkedSeparators = true
-	if t.isTable() && sepLinePattern.MatchString(record) {
+	if t.isTable() && sepLinePattern().MatchString(record) {
 		t.Hint(fmt.Sprintf("%s begins with %q, which counts as a line of the table: use --skip-first-line, or --header : with the name of a column in the command", t.sourceName, record))
 	} else if t.file.textMode == textLF && strings.Count(record, "\r") > 1 { // as in Excel's format "CSV (Macintosh)"
 		t.Hint(fmt.Sprintf(`%s seems to end its lines with carriage returns alone: to split at these, use --delimiter '\r'`, t.sourceName))

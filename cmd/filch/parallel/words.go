@@ -130,7 +130,7 @@ func (w *word) appendTo(argv []string, r *Row, only, jobs int) []string {
 	if len(w.parts) == 1 && w.parts[0].placeholder == nil {
 		return append(argv, w.parts[0].text)
 	}
-	var buf []byte
+	buf := make([]byte, 0, 128) // stays on the stack
 	present := w.presentIfEmpty
 	for _, p := range w.parts {
 		if p.placeholder == nil {

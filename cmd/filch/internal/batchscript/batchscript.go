@@ -195,7 +195,7 @@ func splitCommands(line string) (commands [][]string) {
 			quote = 0
 		case quote == 0 && (char == '\'' || char == '"'):
 			quote = char
-		case quote != 0 || strings.IndexByte(" \t<>;&|()\n", char) < 0:
+		case quote != 0 || !endsWord(char):
 			word = append(word, char)
 		default:
 			if len(word) > 0 {
@@ -209,4 +209,13 @@ func splitCommands(line string) (commands [][]string) {
 		}
 	}
 	return commands
+}
+
+// endsWord reports whether the shell ends a word at a character that is not quoted.
+func endsWord(char byte) bool {
+	switch char {
+	case ' ', '\t', '\n', '<', '>', ';', '&', '|', '(', ')':
+		return true
+	}
+	return false
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/filchsched/filch/internal/base/plural"
 	"github.com/filchsched/filch/internal/control"
@@ -69,13 +70,15 @@ func stealHomeName(x control.Steal) string {
 	return Sanitize(x.Home)
 }
 
-var fullJobIDPattern = regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
+var fullJobIDPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
+})
 
 // ExplanationText formats the output of "filch explain". It uses members to shorten job IDs where the short form is
 // unambiguous.
 func ExplanationText(e control.Explanation, members []control.Member) string {
 	short := func(text string) string {
-		return fullJobIDPattern.ReplaceAllStringFunc(text, func(id string) string { return QualifiedJobRef(members, id) })
+		return fullJobIDPattern().ReplaceAllStringFunc(text, func(id string) string { return QualifiedJobRef(members, id) })
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n", short(e.Task))

@@ -6,7 +6,7 @@ import (
 )
 
 // refuseBatchScripts returns an error if a command of s runs a script that was written for another scheduler.
-func refuseBatchScripts(s *control.Submission) error {
+func refuseBatchScripts(scripts *batchscript.Checker, s *control.Submission) error {
 	count, commandAt := len(s.Commands), func(i int) control.Command { return s.Commands[i] }
 	if s.Values != nil {
 		table, err := s.Table()
@@ -15,7 +15,6 @@ func refuseBatchScripts(s *control.Submission) error {
 		}
 		count, commandAt = table.Len(), table.At
 	}
-	var scripts batchscript.Checker
 	for i := range count {
 		command := commandAt(i)
 		if err := scripts.Check(s.Dir, command.Argv, command.Line); err != nil {

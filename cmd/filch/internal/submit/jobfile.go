@@ -136,13 +136,18 @@ func readJobFile(name string, stdin io.Reader) (*jobfile.File, error) {
 	return jobfile.Parse(name, usertext.Decode(text))
 }
 
+// inputFlags returns the flags that describe inputs, which are no keys of a job file.
+var inputFlags = sync.OnceValue(func() *pflag.FlagSet {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(inputs.Flags).Register(flags)
+	return flags
+})
+
 // groupOptions returns the options for group i of a job file. It applies the file's flags first, then the group's
 // flags, and finally those of the command line, so that later values take precedence.
 func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, error) {
 	of, c := new(submitOptions), &cobra.Command{Use: "submit"}
 	of.register(c)
-	input := pflag.NewFlagSet("", pflag.ContinueOnError)
-	new(inputs.Flags).Register(input)
 	set := func(group int, flags []jobfile.Flag) error {
 		for _, one := range flags {
 			where := func() string { return f.Where(group, one.Name) } // too slow to call for every key
@@ -150,7 +155,7 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 			if flag == eachNodeKey {
 				flag = "each"
 			}
-			known := c.Flags().Lookup(flag) != nil && one.Name != "each" && (input.Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "dry-run", "name", "socket", "data-dir"}, one.Name)
+			known := c.Flags().Lookup(flag) != nil && one.Name != "each" && (inputFlags().Lookup(one.Name) == nil || one.Name == jobfile.SkipBlankKey) && !slices.Contains([]string{"file", "dry-run", "name", "socket", "data-dir"}, one.Name)
 			if group >= 0 && one.Name == "home" {
 				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where())
 			}

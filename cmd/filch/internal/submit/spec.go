@@ -24,7 +24,7 @@ func (o *submitOptions) specOf(s *control.Submission, members []control.Member) 
 
 // compile compiles s and prints its notices.
 func (o *submitOptions) compile(s *control.Submission, members []control.Member, notices *inputs.Hints) (*jobspec.Plan, error) {
-	if err := refuseBatchScripts(s); err != nil {
+	if err := refuseBatchScripts(&o.scripts, s); err != nil {
 		return nil, err
 	}
 	spec, err := o.specOf(s, members)

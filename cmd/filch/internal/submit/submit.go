@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/filchsched/filch/cmd/filch/internal/batchscript"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/inputs"
 	"github.com/filchsched/filch/cmd/filch/internal/jobflags"
@@ -83,6 +84,8 @@ type submitOptions struct {
 	hints      *inputs.Hints  // shared by the groups of a job file; nil for other jobs
 	flags      *pflag.FlagSet // the parsed flags; nil for "filch run --detach"
 	fileChoice folder.Choice  // the files to transfer; setCommands adds those of each command
+
+	scripts batchscript.Checker // reads each program once for all groups of a job file
 }
 
 // NewCmd returns the command "filch submit".
