@@ -89,7 +89,7 @@ func answerMachineQuery(m servedMachine, l *wire.MachineQuery) (s wire.QueryRepl
 		s.NameReply, err = answerNameQuery(m, l)
 	case wire.QueryDir:
 		s.Folders = []wire.DirUpdate{{Path: l.Path}}
-		s.Folders[0].Folder, err = m.List(l.Path)
+		s.Folders[0].Folder, err = listForPeer(m, l.Path)
 	case wire.QueryEntry:
 		if s.Entry, err = m.Look(l.Path); errors.Is(err, fs.ErrNotExist) {
 			s.Missing, err = true, nil
@@ -103,6 +103,15 @@ func answerMachineQuery(m servedMachine, l *wire.MachineQuery) (s wire.QueryRepl
 		err = wire.ErrProtocol
 	}
 	return s, err
+}
+
+// listForPeer returns a listing that may be a peer's first of the directory.
+func listForPeer(m servedMachine, dir string) (tree.Folder, error) {
+	listing, err := m.List(dir)
+	if live, ok := m.(*machine.Machine); ok && err == nil {
+		listing.NoRemovalSince = live.NoRemovalSince(dir)
+	}
+	return listing, err
 }
 
 func answerChanged(m servedMachine, l *wire.MachineQuery) (s wire.QueryReply, err error) {
@@ -139,7 +148,7 @@ func outdatedListings(m servedMachine, known []wire.PathValue) ([]wire.DirUpdate
 	group.SetLimit(min(runtime.GOMAXPROCS(0), maxListingReaders))
 	for i := 0; i < len(known) && ctx.Err() == nil; i++ {
 		group.Go(func() error {
-			f, err := m.List(known[i].Path)
+			f, err := listForPeer(m, known[i].Path)
 			if f.Partial || wire.DirChecksum(&f) != known[i].Is { // this process is not watching the names that the peer looked up
 				all[i] = wire.DirUpdate{Path: known[i].Path, Folder: f}
 			}

@@ -59,9 +59,7 @@ func (m *Machine) List(dir string) (tree.Folder, error) {
 	if names := m.staleNamesOf(f); !f.loaded || len(names) > 0 {
 		err = m.update(f, names, "")
 	}
-	listing := f.listing
-	listing.NoRemovalSince = m.noRemovalSince(dir)
-	return listing, err
+	return f.listing, err
 }
 
 // Look returns the entry for a path in a directory that may not be listed. The error wraps fs.ErrNotExist if the path

@@ -79,6 +79,9 @@ func (*Machine) Kept() *Kept { return nil }
 // Names returns an error.
 func (*Machine) Names(string) ([]uint64, error) { return nil, errUnsupportedOS }
 
+// NoRemovalSince returns 0.
+func (*Machine) NoRemovalSince(string) int64 { return 0 }
+
 // Reuse returns false.
 func (*Machine) Reuse([]string) bool { return false }
 

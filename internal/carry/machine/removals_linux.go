@@ -52,8 +52,8 @@ func (m *Machine) removalTime(f *dirState, name string) int64 {
 	return max(f.removals.byName[name], f.removals.forgottenAt, m.eventsLostAt)
 }
 
-// noRemovalSince returns tree.Folder.NoRemovalSince for a directory that has just been read.
-func (m *Machine) noRemovalSince(dir string) int64 {
+// NoRemovalSince returns tree.Folder.NoRemovalSince for a directory that List has just returned.
+func (m *Machine) NoRemovalSince(dir string) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.drainEvents()
