@@ -141,7 +141,7 @@ func TestAnAttendantGivesEachCommandItsOwnEnvironment(t *testing.T) {
 
 	steady.Needs(t, steady.Program("bash"), steady.Program("dash"))
 	for _, sh := range []string{"bash", "dash", "bash"} { // the attendant outlives the shell that has started it
-		c := client("n1", "")
+		c := client("n1", "", "PARALLEL_SHELL=")
 		c.Args, c.Path = []string{"env", sh, "-c", `"$0" exec --on n1 'echo ${BASH_VERSION:+ba}sh'; true`, c.Path}, "/usr/bin/env"
 		if out, errs, _ := finish(t, c); (out == "bash\n") != (sh == "bash") {
 			t.Errorf("a command line from %s has printed %q: %s", sh, out, errs)
