@@ -42,6 +42,10 @@ const (
 	slowResponseThreshold = time.Second      // how long a response may take before Client.Slow is called
 )
 
+// acceptTimeoutPerJob extends the timeouts of a request for each job that it submits. A job needs several writes to the disk,
+// which are slow on a small board.
+const acceptTimeoutPerJob = 200 * time.Millisecond
+
 // NewClient returns a client for the node at socket. It does not connect yet.
 func NewClient(socket string) *Client {
 	var d net.Dialer
@@ -297,7 +301,15 @@ func (c *Client) submit(ctx context.Context, home string, s Submission) (j Submi
 	if len(b) > maxSubmissionBytes {
 		return j, fmt.Errorf("the job's commands and environment take %d MiB, and the limit is %d MiB: split it into smaller jobs", len(b)>>20, maxSubmissionBytes>>20)
 	}
-	err = c.callWithBody(ctx, http.MethodPost, "/v1/jobs"+homeQuery(home), bytes.NewReader(b), &j)
+	client, query := c, homeQuery(home)
+	if count := len(s.Together); count > 0 {
+		client = newClient(c.socket, responseTimeout+time.Duration(count)*acceptTimeoutPerJob, c.dial)
+		client.Slow = c.Slow
+		if home != "" {
+			query += "&count=" + strconv.Itoa(count)
+		}
+	}
+	err = client.callWithBody(ctx, http.MethodPost, "/v1/jobs"+query, bytes.NewReader(b), &j)
 	if err != nil && !errors.As(err, new(*Error)) && !errors.As(err, new(*NotRunningError)) {
 		err = fmt.Errorf("%w: the job may have been accepted anyway: check \"filch jobs\" before you submit it again", err)
 	}

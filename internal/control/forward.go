@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/filchsched/filch/internal/base/defaults"
 )
 
 // This file forwards requests about a job to the job's home node. Members serve the paths under /v1/jobs to each other
@@ -48,6 +50,11 @@ func (s *Server) proxy(w http.ResponseWriter, r *http.Request, member, job strin
 	if err != nil {
 		return true, err
 	}
+	numJobs, err := intParam(r.URL.Query(), "count", 0, 0, defaults.MaxNodeJobs)
+	if err != nil {
+		return true, err
+	}
+	within += time.Duration(numJobs) * acceptTimeoutPerJob
 	defer liftWriteDeadline(w)()
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))

@@ -213,6 +213,25 @@ func (s slow) Cancel(ctx context.Context, _ string) (Cancelled, error) {
 	return Cancelled{Accepted: true}, nil
 }
 
+// SubmitTogether takes a tenth of a second for each job.
+func (s slow) SubmitTogether(ctx context.Context, all []Submission) ([]Job, error) {
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(time.Duration(len(all)) * time.Second / 10):
+		return make([]Job, len(all)), nil
+	}
+}
+
+// TestALargeJobFileGetsMoreTime submits more jobs than a slow node can accept within the usual timeouts.
+func TestALargeJobFileGetsMoreTime(t *testing.T) {
+	inVirtualTime(t, slow{}, func(t *testing.T, c *Client) {
+		if jobs, err := c.SubmitTogether(t.Context(), "", make([]Submission, 4000)); err != nil || len(jobs) != 4000 {
+			t.Errorf("%d jobs: %v", len(jobs), err)
+		}
+	})
+}
+
 func inVirtualTime(t *testing.T, s slow, f func(t *testing.T, c *Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}

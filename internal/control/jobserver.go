@@ -137,6 +137,8 @@ func (s *Server) handleSubmit(w http.ResponseWriter, r *http.Request) error {
 		for i := range sub.Together {
 			sub.Together[i].By, sub.Together[i].Guest = sub.By, sub.Guest
 		}
+		_ = c.SetReadDeadline(time.Time{}) // its expiry would cancel the request's context
+		defer liftWriteDeadline(w)()
 		all, err := s.backend.SubmitTogether(r.Context(), sub.Together)
 		if err != nil {
 			return err
