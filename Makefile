@@ -332,7 +332,7 @@ crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a 
 many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and for a million tasks; ROWS and BINARY as for crowd (root; two minutes)
 	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -tags system -count=1 -v -timeout 0 -run TestManyJobs ./testbed/benchmarks/largecluster
 
-width: ## each feature through each interface, with a small and a tenfold input from SEED, beside plain tools; the regular expression ROWS selects rows, BINARY another filch (root, curl, jq, rsync; eight minutes)
+width: ## each feature through each interface, with a small and a tenfold input from SEED, beside plain tools; the regular expression ROWS selects rows, BINARY another filch (root, curl, jq, rsync; ten minutes)
 	FILCH_WIDTH=1 $(GO) test -tags system -count=1 -v -timeout 0 -run TestWidth ./testbed/benchmarks/width -seed $(SEED) -rows '$(ROWS)' -filch "$(BINARY)"
 
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)

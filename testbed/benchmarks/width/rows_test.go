@@ -106,8 +106,8 @@ var rows = []row{
 	{name: "submit-gangs", size: 40, input: words,
 		filch:    `cat words words | filch submit --anywhere --gang 2 -a - /bin/echo | xargs filch attach -k`,
 		baseline: `cat words words | xargs -n1 /bin/echo`},
-	{name: "submit-copies", size: 200, input: words,
-		filch:    `filch attach -k "$(filch submit --anywhere --copies 1 /bin/echo :::: words)"`,
+	{name: "submit-copies", size: 200, input: words, // without --on, the traffic would vary with the share that n1 steals
+		filch:    `filch attach -k "$(filch submit --anywhere --on n1 --copies 1 /bin/echo :::: words)"`,
 		baseline: `xargs -n1 /bin/echo <words`},
 	{name: "submit-update", size: 100, input: words, // N waiting jobs are updated, listed and cancelled
 		filch: `sed 's/.*/[[task]]\nid = "&"\nrun = "echo &"/' words >jobs.toml; jobs=$(filch submit --at +1h --file jobs.toml)
