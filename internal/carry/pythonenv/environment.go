@@ -73,6 +73,7 @@ func glob(dir, patterns string) (all []string) {
 
 // matchesIn returns the entries of directories whose names match a pattern. Unlike fs.Glob, it reads no directory for a plain name.
 func matchesIn(dirs []string, pattern string) (all []string) {
+	prefix := pattern[:max(strings.IndexAny(pattern, `*[?\`), 0)]
 	for _, dir := range dirs {
 		if !strings.ContainsAny(pattern, "*[") {
 			if _, err := os.Lstat(filepath.Join(dir, pattern)); err == nil {
@@ -81,6 +82,9 @@ func matchesIn(dirs []string, pattern string) (all []string) {
 			continue
 		}
 		for _, name := range readNames(dir) {
+			if !strings.HasPrefix(name, prefix) { // Match is slow for the thousands of libraries in a conda environment
+				continue
+			}
 			if isMatch, _ := filepath.Match(pattern, name); isMatch {
 				all = append(all, filepath.Join(dir, name))
 			}
