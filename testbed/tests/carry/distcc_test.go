@@ -91,7 +91,9 @@ func (b *builder) build(t *testing.T, r *rig, files map[string]string, name stri
 		exported = func() int { return 0 }
 	}
 	before := exported()
-	onCores(t, b.cores, func() { b.took = append(b.took, r.timed(t, dir, b.command).Round(ms)) })
+	// distcc calls the system's compiler by its full name, so the others must not find another gcc first.
+	command := "PATH=/usr/bin:/bin " + b.command
+	onCores(t, b.cores, func() { b.took = append(b.took, r.timed(t, dir, command).Round(ms)) })
 	b.remote = append(b.remote, exported()-before)
 	if out, err := r.shell(dir, "./lua -e 'print(6 * 7)'").CombinedOutput(); string(out) != "42\n" {
 		t.Errorf("%s: the interpreter prints %q: %v", b.name, out, err)
