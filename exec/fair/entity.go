@@ -263,6 +263,12 @@ func (j *Job) Levels() iter.Seq2[float64, [2]int] {
 // Queued reports whether the job waits for a turn.
 func (j *Job) Queued() bool { return j.heapIndex >= 0 }
 
+// ReturnsAfter reports whether two jobs that are away are siblings without credit, and j is served later whatever the floor.
+func (j *Job) ReturnsAfter(other *Job) bool {
+	haveNoCredit := j.savedLag == 0 && other.savedLag == 0
+	return haveNoCredit && j.parent == other.parent && other.precedes(&j.entity) && int32(other.serial-j.serial) < 0
+}
+
 // Want returns the last value of SetWant.
 func (j *Job) Want() bool { return j.wantsTurn }
 

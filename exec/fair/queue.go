@@ -96,6 +96,9 @@ type Turn struct {
 // Paid returns the time that has been charged for the turn so far.
 func (t *Turn) Paid() time.Duration { return time.Duration(t.paid) }
 
+// HasLimits reports whether any group has a minimum or a ceiling.
+func (q *Queue) HasLimits() bool { return len(q.groupsWithMinOrCeiling) > 0 }
+
 // Empty reports whether no job wants a turn.
 func (q *Queue) Empty() bool { return len(q.root.heap) == 0 }
 

@@ -90,7 +90,13 @@ func (w tenantWalker) visit(r *rankedTenant) visitResult {
 	return visitUnchanged // each job of the cohort has been owed a core since a different time
 }
 
-// nextToVisit stops at the jobs of a cohort that no walk has seen yet, because their wait begins with the first visit.
+// nextToVisit stops at the jobs that a visit changes: those that no walk has seen, whose wait then begins, and those set aside.
 func (tenantWalker) nextToVisit(g *cohort, k int) int {
-	return g.searchFrom(k, func(j *job) bool { return j.tenant.WaitingSince() == 0 })
+	unseen := g.searchFrom(k, func(j *job) bool { return j.tenant.WaitingSince() == 0 })
+	for ; k < unseen && g.members[k].tenant.MustPassLines(); k++ {
+		if !g.members[k].tenant.WantsCore() {
+			return k
+		}
+	}
+	return unseen
 }

@@ -183,6 +183,23 @@ func (m *Machine) updateLines() {
 	}
 }
 
+// NoteNeedsInLines records whether two tenants need different amounts in one line, and reports whether that is new.
+func (m *Machine) NoteNeedsInLines(all []*Tenant) (hasBecomeMixed bool) {
+	isMixed := false
+	for i := range m.lines {
+		k, first := m.lines[i].resource, slices.IndexFunc(all, func(x *Tenant) bool { return x.accounts[i] != nil })
+		differs := func(x *Tenant) bool { return x.accounts[i] != nil && x.needs[k] != all[first].needs[k] }
+		isMixed = isMixed || slices.ContainsFunc(all, differs)
+	}
+	hasBecomeMixed, m.hasMixedLine = isMixed && !m.hasMixedLine, isMixed
+	return hasBecomeMixed
+}
+
+// IsInUniformLines reports whether a tenant must pass a line, and no task can be collecting its room ahead of it.
+func (m *Machine) IsInUniformLines(x *Tenant) bool {
+	return x.MustPassLines() && !m.hasMixedLine && !x.isBehindWideTask
+}
+
 // keepsReservation reports whether a tenant keeps its reservations although it may no longer be first in line, because
 // its start is already under way or was promised. x may be nil.
 func (m *Machine) keepsReservation(x *Tenant) bool {

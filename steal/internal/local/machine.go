@@ -37,6 +37,7 @@ type Machine struct {
 
 	lines        []machineLine
 	usesLines    bool          // some tenant has had an account in a line
+	hasMixedLine bool          // two tenants needed different amounts in one line at the last NoteNeedsInLines
 	linesChanged bool          // a task that passes a line has started or ended since updateLines
 	owedCheckAt  time.Duration // reserveForOwedTask does nothing before this time
 	keptRooms    []*ActiveRun  // the resources that are kept for tasks which have yet to arrive (core/turns.go)
@@ -70,6 +71,7 @@ type WorkProvider interface {
 	StartChild() bool          // starts a task that a function on this node has spawned
 	StartHeldChild() bool      // starts a spawned task that is held for a peer
 	StartOwedCall() bool       // starts a held call that has waited for its share of the cores
+	MayStartOutOfTurn() bool   // reports whether StartChild or StartOwedCall may find a task
 	StartBeyondCores()         // starts local tasks that may exceed the number of cores
 
 	VisitWaitingTenants(visit func(*Tenant) (tried bool)) // visits WaitingTenants, skipping visits that would do nothing

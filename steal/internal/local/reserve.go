@@ -39,7 +39,9 @@ func (m *Machine) reserve(x *Tenant, first ...*Tenant) {
 		return
 	}
 	m.ReleaseReservations(x)
-	x.BeforeReserve()
+	if first != nil || !m.isStuck(x) {
+		x.BeforeReserve()
+	}
 	t := x.terms
 	for k := m.lastResourceIndex(t); k >= ResCores; k-- {
 		if m.resourceNeed(t, k) == 0 {
@@ -186,7 +188,9 @@ func (m *Machine) ReserveForSuspect(x *Tenant) bool {
 	if !m.HasRoomBesideSuspects(x) {
 		return false
 	}
-	if x.PendingStartAsks() > 0 && slices.ContainsFunc(m.tenants.setAside, func(o *Tenant) bool { return !m.Fits(o.terms) && m.hasStartableTask(o) }) {
+	needsMore := func(o *Tenant) bool { return !m.Fits(o.terms) && m.hasStartableTask(o) }
+	cohortNeedsMore := func(g *Cohort) bool { return len(g.asleep) > 0 && needsMore(g.asleep[0]) }
+	if x.PendingStartAsks() > 0 && (slices.ContainsFunc(m.tenants.setAside, needsMore) || slices.ContainsFunc(m.tenants.cohorts, cohortNeedsMore)) {
 		return false // an earlier tenant needs more, and reserves it once the tasks that await permission have started
 	}
 	return m.tryReserveAll(x)

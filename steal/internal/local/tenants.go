@@ -23,11 +23,13 @@ import (
 type Tenant struct {
 	TenantWork
 	scheduledStart
-	leaf    *fair.Job
-	jobID   proto.JobID
-	terms   *proto.Terms
-	isLocal bool    // this node is the job's home node
-	needs   []int64 // the needs of one task, by resource
+	leaf     *fair.Job
+	jobID    proto.JobID
+	terms    *proto.Terms
+	isLocal  bool    // this node is the job's home node
+	needs    []int64 // the needs of one task, by resource
+	cohort   *Cohort // nil unless the job is one of several interchangeable ones
+	isAsleep bool    // the tenant is in cohort.asleep
 
 	submittedAt      time.Duration   // when the job was submitted, as far as this node knows
 	accounts         []*fair.Account // the job's account in each of Machine.lines that it must pass; nil if there is none
@@ -63,6 +65,8 @@ type tenantTree struct {
 	localGroup *fair.Group
 	peersGroup *fair.Group
 	setAside   []*Tenant
+	cohorts    []*Cohort // the cohorts that may have members asleep (setaside.go)
+	scouted    []*Cohort // the cohorts in which the current walk may have to wake more members
 }
 
 // MinTurnCharge is the least run time charged to a tenant for a start, so that very short calls also use up a turn.
@@ -191,10 +195,7 @@ func (m *Machine) startOnFreeCores() {
 	if m.AllFreeCoresReserved() || m.linesChanged {
 		return
 	}
-	for _, x := range t.setAside {
-		x.leaf.SetWant(x.hasTasks())
-	}
-	t.setAside = t.setAside[:0]
+	m.wakeSetAside()
 	if hasPassedOver := m.startInTreeOrder(m.mustLetOthersStart); hasPassedOver && !m.linesChanged {
 		for _, x := range t.setAside {
 			x.leaf.SetWant(x.terms.IsFiller() && x.hasTasks())
@@ -226,6 +227,9 @@ func (m *Machine) startInTreeOrder(passOver func(*Tenant) bool) (hasPassedOver b
 			break
 		}
 		x := leaf.Owner.(*Tenant)
+		if len(t.scouted) > 0 && !m.isStuck(x) && t.wakeScouts() {
+			continue
+		}
 		if passOver(x) {
 			leaf.SetWant(false)
 			t.setAside, hasPassedOver, owedCalls = append(t.setAside, x), true, false
@@ -245,8 +249,8 @@ func (m *Machine) startInTreeOrder(passOver func(*Tenant) bool) (hasPassedOver b
 		}
 		leaf.SetWant(false)
 		if waiting {
-			t.setAside = append(t.setAside, x)
 			m.reserve(x)
+			m.setAside(x)
 		}
 	}
 	return hasPassedOver
@@ -273,7 +277,9 @@ func (m *Machine) StartNextTask(x *Tenant) (started, waiting bool) {
 		x.BeforeReserve()
 		return false, x.IsBlockedOnRoom()
 	}
-	m.ChargeTo(x, func() { started = x.StartNext() })
+	if x.cohort == nil || !m.isStuck(x) { // StartNext takes a job out of its cohort
+		m.ChargeTo(x, func() { started = x.StartNext() })
+	}
 	return started, !started && x.IsBlockedOnRoom()
 }
 
