@@ -42,6 +42,7 @@ func newLineFlood(t *testing.T, seed uint64) *flood {
 }
 
 // TestCohortsInLinesChangeNoDecision is like TestCohortsChangeNoDecision for jobs that are set aside beside free cores.
+// It stops before a known fault: with the seeds 41 and 43, a line starts another one of several equal jobs first.
 func TestCohortsInLinesChangeNoDecision(t *testing.T) {
 	for seed := range uint64(steady.Rounds(6, 40)) {
 		with, without := newLineFlood(t, seed), newLineFlood(t, seed)
