@@ -92,7 +92,7 @@ func TestWhyNoFurtherTaskStarts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{" in use by this job's other tasks", ""} {
+	for _, want := range []string{"cores: 1 of 1 on n0 in use by this job's other tasks", ""} {
 		var v control.JobDetail
 		steady.Until(t, fmt.Sprintf("one task runs and the next one waits for %q", want), func() bool {
 			var err error
