@@ -226,18 +226,19 @@ func (c *Checksums) put(b *batch, at string, e entry) {
 
 // record brings the entries for some absolute paths up to date after a change. If rewritten is true, files may have
 // been overwritten in place. changeMu must be held.
-func (c *Checksums) record(root *os.Root, paths []string, rewritten, sync bool) {
+func (c *Checksums) record(root *os.Root, parent *parentCache, paths []string, rewritten, sync bool) {
 	var b batch
 	slices.Sort(paths) // a directory precedes its contents
 	for _, at := range slices.Compact(paths) {
-		c.recordPath(root, at, rewritten, &b)
+		c.recordPath(root, parent, at, rewritten, &b)
 	}
 	c.save(&b, sync)
 }
 
-func (c *Checksums) recordPath(root *os.Root, at string, rewritten bool, b *batch) {
+func (c *Checksums) recordPath(root *os.Root, parent *parentCache, at string, rewritten bool, b *batch) {
 	if up := path.Dir(at); up != at && !c.get(up).Mode.IsDir() {
-		if c.recordPath(root, up, rewritten, b); !c.get(up).Mode.IsDir() {
+		c.recordPath(root, parent, up, rewritten, b)
+		if !c.get(up).Mode.IsDir() {
 			return
 		}
 	}
@@ -246,7 +247,11 @@ func (c *Checksums) recordPath(root *os.Root, at string, rewritten bool, b *batc
 	if rewritten {
 		from.Exists = false
 	}
-	e, err := describe(root, relPath(at), from)
+	var e entry
+	dir, name, err := parent.open(root, at)
+	if err == nil {
+		e, err = describe(dir, name, from)
+	}
 	if err != nil {
 		e = entry{} // a path without an entry is served unchecked, which is better than undoing its change
 	}
@@ -304,14 +309,22 @@ func (s *Snapshot) Change(paths []string, apply func()) error {
 	}
 	c.changeMu.Lock()
 	defer c.changeMu.Unlock()
+	var repaired string // most new files share their directory with the previous one
 	for _, at := range paths {
-		if err := c.repair(s, c.nearestKnown(at), false); err != nil {
+		known := c.nearestKnown(at)
+		if known == repaired {
+			continue
+		}
+		if err := c.repair(s, known, false); err != nil {
 			return err
 		}
+		repaired = known
 	}
 	s.takeChangedPaths()
 	apply()
-	c.record(s.files, append(s.takeChangedPaths(), paths...), false, true)
+	var parent parentCache
+	defer parent.close()
+	c.record(s.files, &parent, append(s.takeChangedPaths(), paths...), false, true)
 	return nil
 }
 
@@ -336,7 +349,7 @@ func (m *Maker) track(err *error, paths ...string) (done func()) {
 		c.changeMu.Lock()
 		defer c.changeMu.Unlock()
 		if count(-1); *err == nil {
-			c.record(m.files, paths, true, false)
+			c.record(m.files, &m.parent, paths, true, false)
 		}
 	}
 }
@@ -357,14 +370,14 @@ const (
 )
 
 // hasContents reports whether a file that has the size and time of e also has its checksum.
-func (c *Checksums) hasContents(root *os.Root, at string, info fs.FileInfo, e entry) (bool, error) {
+func (c *Checksums) hasContents(root *os.Root, name, at string, info fs.FileInfo, e entry) (bool, error) {
 	ctime, began := entryFromInfo(info).CTime, time.Now()
 	if v, ok := c.verified.Load(at); ok {
 		if v := v.(verification); v.entry == e && v.ctime == ctime && began.Before(v.expires) {
 			return true, nil
 		}
 	}
-	ok, err := e.Hash.matches(root, relPath(at), e.Size)
+	ok, err := e.Hash.matches(root, name, e.Size)
 	if ok && e.Size >= minCachedSize {
 		valid := verificationTTL + verificationCostFactor*time.Since(began)
 		c.verified.Store(at, verification{e, ctime, time.Now().Add(valid)})

@@ -299,3 +299,16 @@ func TestADamagedListOfAddedPathsIsRepaired(t *testing.T) {
 		}
 	}
 }
+
+// A lost file that counted as new would be replaced by the original machine's version, although a result may have changed it.
+func TestALostFileIsNotNew(t *testing.T) {
+	g := newGuarded(t)
+	must(t, os.Remove(g.path("/p/in")), os.WriteFile(g.path("/p/unrecorded"), nil, 0o600))
+	m := g.Maker()
+	defer m.Close()
+	for at, want := range map[string]bool{"/p/in": false, "/p/large": false, "/p/unrecorded": false, "/p/other": true, "/p/sub/other": true} {
+		if got := m.IsNew(at); got != want {
+			t.Errorf("IsNew(%s) = %v", at, got)
+		}
+	}
+}

@@ -7,7 +7,6 @@ import (
 	"hash"
 	"io"
 	"os"
-	"syscall"
 )
 
 // A hashState is the encoded state of a SHA-256 computation that has read a file to its end. Unlike the finished hash it
@@ -49,7 +48,7 @@ func (s hashState) matches(root *os.Root, name string, size int64) (bool, error)
 
 // hashRange writes the bytes of a file between the offsets from and to into h.
 func hashRange(h hash.Hash, root *os.Root, name string, from, to int64) error {
-	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK saves package os four system calls
+	f, err := root.OpenFile(name, readFlags, 0)
 	if err != nil {
 		return err
 	}

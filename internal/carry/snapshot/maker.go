@@ -18,12 +18,11 @@ import (
 
 // A Maker writes a snapshot. It is not safe for concurrent use; With returns another Maker for the same snapshot.
 type Maker struct {
-	dir           string
-	files         *os.Root
-	cachedDir     *os.Root // the most recently used directory, or nil
-	cachedDirPath string
-	growthLog     *os.File   // the log of added paths, for replicas; nil if paths are not logged
-	checksums     *Checksums // records the changes; nil for a new snapshot
+	dir       string
+	files     *os.Root
+	parent    parentCache
+	growthLog *os.File   // the log of added paths, for replicas; nil if paths are not logged
+	checksums *Checksums // records the changes; nil for a new snapshot
 }
 
 // Maker returns a Maker that adds previously unknown paths to the snapshot. Existing files must stay as nodes have seen
@@ -49,23 +48,42 @@ func Make(dir string) (*Maker, error) {
 func (m *Maker) With() *Maker { return &Maker{dir: m.dir, files: m.files, checksums: m.checksums} }
 
 // Close releases the Maker's cached directory.
-func (m *Maker) Close() {
-	if m.cachedDir != nil {
-		m.cachedDir.Close()
-		m.cachedDir = nil
+func (m *Maker) Close() { m.parent.close() }
+
+// A parentCache keeps the most recently used directory of a tree open, because an os.Root opens each ancestor of a path
+// again for every call. The zero value is ready for use.
+type parentCache struct {
+	dir  *os.Root // may be nil
+	path string
+}
+
+// open returns the parent directory of an absolute path in root, and the path's name in it. The cache owns the directory.
+func (p *parentCache) open(root *os.Root, at string) (dir *os.Root, name string, err error) {
+	up, name := path.Split(at)
+	if p.dir == nil || p.path != up {
+		p.close()
+		p.dir, err = root.OpenRoot(relPath(up))
+		p.path = up
+	}
+	return p.dir, relPath(name), err
+}
+
+func (p *parentCache) close() {
+	if p.dir != nil {
+		p.dir.Close()
+		p.dir = nil
 	}
 }
 
-// openParent returns the parent directory of a path, and the path's last element. The Maker owns the directory.
-func (m *Maker) openParent(at string) (dir *os.Root, name string, err error) {
-	up, name := path.Split(at)
-	if m.cachedDir != nil && m.cachedDirPath == up {
-		return m.cachedDir, name, nil
+// IsNew reports whether a path is certainly neither in the snapshot nor among its checksums. For many paths in one
+// directory, it is much faster than Snapshot.Look.
+func (m *Maker) IsNew(at string) bool {
+	dir, name, err := m.parent.open(m.files, at)
+	if err != nil || m.checksums != nil && m.checksums.get(at).Exists {
+		return false
 	}
-	m.Close()
-	m.cachedDir, err = m.files.OpenRoot(relPath(up))
-	m.cachedDirPath = up
-	return m.cachedDir, name, err
+	_, err = dir.Lstat(name)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // Folder creates a directory and its parents. Its contents count as unknown until Listed is called.
@@ -114,7 +132,7 @@ func (m *Maker) Entry(at string, e *tree.Entry) (err error) {
 		return m.Folder(at)
 	}
 	defer m.track(&err, at)()
-	dir, name, err := m.openParent(at)
+	dir, name, err := m.parent.open(m.files, at)
 	if err = errors.Join(err, m.logGrowth(at)); err != nil {
 		return err
 	}
@@ -136,7 +154,7 @@ func (m *Maker) Entry(at string, e *tree.Entry) (err error) {
 // File creates a file and calls write to fill it.
 func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) (err error) {
 	defer m.track(&err, at)()
-	dir, name, err := m.openParent(at)
+	dir, name, err := m.parent.open(m.files, at)
 	if err != nil {
 		return err
 	}

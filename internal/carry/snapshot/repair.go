@@ -54,7 +54,7 @@ func (c *Checksums) isIntact(root *os.Root, name, at string, e entry, contents b
 	default:
 		ok = info.Mode()&recordedModeBits == e.Mode && info.Size() == e.Size && info.ModTime().UnixNano() == e.MTime
 		if ok && contents && e.Hash != "" {
-			ok, err = c.hasContents(root, at, info, e)
+			ok, err = c.hasContents(root, name, at, info, e)
 		}
 	}
 	if isDamage(err) {
@@ -76,6 +76,28 @@ func (s *Snapshot) verify(at string, contents bool) error {
 		return err
 	}
 	return c.verifyPath(s, path.Join(known, nameHashesFile), false)
+}
+
+// openIfIntact opens a regular file that matches its checksum, and otherwise returns nil. Unlike verify followed by an open, it
+// resolves the file's directory only once.
+func (s *Snapshot) openIfIntact(at string) *os.File {
+	c := s.checksums.Load()
+	if c == nil {
+		return nil
+	}
+	at = path.Join("/", at)
+	e := c.get(at)
+	var parent parentCache
+	defer parent.close()
+	dir, name, err := parent.open(s.files, at)
+	if err != nil || e.Hash == "" {
+		return nil
+	}
+	if ok, _ := c.isIntact(dir, name, at, e, true); !ok {
+		return nil
+	}
+	f, _ := dir.OpenFile(name, readFlags, 0) // the caller tries again, and reports the error
+	return f
 }
 
 // Verify repairs the given absolute paths if they are missing, or have the wrong size or time.

@@ -201,17 +201,31 @@ func (s *Snapshot) originalEntry(at string, info fs.FileInfo) tree.Entry {
 // stickyBit is fs.ModeSticky as it appears in tree.Entry.Mode.
 const stickyBit = 0o1000
 
-// Open opens a file for reading if it still matches e. If e is nil, it opens the current version. The caller must close
-// the file.
-func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
+// readFlags open a file for reading. O_NONBLOCK saves package os four system calls.
+const readFlags = os.O_RDONLY | syscall.O_NONBLOCK
+
+// openVerified opens a path after repairing it if necessary.
+func (s *Snapshot) openVerified(at string) (*os.File, error) {
+	if f := s.openIfIntact(at); f != nil {
+		return f, nil
+	}
 	if err := s.verify(at, true); err != nil {
 		return nil, err
 	}
-	f, err := s.files.OpenFile(relPath(at), os.O_RDONLY|syscall.O_NONBLOCK, 0) // O_NONBLOCK saves package os four system calls
+	f, err := s.files.OpenFile(relPath(at), readFlags, 0)
 	if err != nil {
 		if err = s.missingError(at); errors.Is(err, fs.ErrNotExist) {
 			err = &fs.PathError{Op: "read", Path: at, Err: machine.ErrChanged}
 		}
+	}
+	return f, err
+}
+
+// Open opens a file for reading if it still matches e. If e is nil, it opens the current version. The caller must close
+// the file.
+func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
+	f, err := s.openVerified(at)
+	if err != nil {
 		return nil, err
 	}
 	info, err := f.Stat()

@@ -356,6 +356,12 @@ func (g *Lazy) fetchContents(source *homeclient.Client, f *snapshotFile) error {
 	return nil
 }
 
+// lacks reports whether the tree has no entry for a path, even after a repair.
+func (g *Lazy) lacks(at string) bool {
+	_, err := g.Snapshot.Look(at)
+	return errors.Is(err, os.ErrNotExist) || errors.Is(err, snapshot.ErrAway)
+}
+
 // addDir creates the entries of a directory that the snapshot does not have yet.
 func (g *Lazy) addDir(f *wire.SnapshotDir) error {
 	to := g.Maker()
@@ -371,7 +377,7 @@ func (g *Lazy) addDir(f *wire.SnapshotDir) error {
 		}
 		for i := range f.Entries {
 			at := path.Join(f.Path, f.Entries[i].Name)
-			if _, err := g.Snapshot.Look(at); errors.Is(err, os.ErrNotExist) || errors.Is(err, snapshot.ErrAway) {
+			if to.IsNew(at) || g.lacks(at) {
 				if err := to.Entry(at, &f.Entries[i]); err != nil {
 					return err
 				}
