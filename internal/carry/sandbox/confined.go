@@ -41,9 +41,21 @@ func (s *copiedSandbox) emptyConfinedHome() error {
 	}
 	left, _ := os.ReadDir(home)
 	for _, e := range left {
-		_ = os.RemoveAll(filepath.Join(home, e.Name())) // any leftovers are removed with the sandbox
+		if at := filepath.Join(home, e.Name()); e.Name() != tempDirName || !isEmptyPrivateDir(at) {
+			_ = os.RemoveAll(at) // any leftovers are removed with the sandbox
+		}
 	}
 	return nil
+}
+
+// isEmptyPrivateDir reports whether a directory is as makeOwnedDir creates it. Checking that costs much less than replacing it.
+func isEmptyPrivateDir(dir string) bool {
+	info, err := os.Lstat(dir)
+	if err != nil || info.Mode() != fs.ModeDir|0o700 {
+		return false
+	}
+	entries, err := os.ReadDir(dir)
+	return err == nil && len(entries) == 0
 }
 
 // A carried directory within these limits on entries and bytes counts as small. Fetching all of it, and examining each

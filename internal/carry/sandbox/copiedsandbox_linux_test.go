@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -37,5 +38,24 @@ func TestAWholeFolderArrivesWhileItsFilesChange(t *testing.T) {
 	}
 	if err != nil || carrytest.TextOf(w.Dir, "b") != "newer" || len(w.initialFiles) != 2 {
 		t.Errorf("%v: %+v", err, w.initialFiles)
+	}
+}
+
+func TestAConfinedCommandInheritsOnlyAnUnusedTempDir(t *testing.T) {
+	s := new(copiedSandbox)
+	s.Dir = filepath.Join(t.TempDir(), "box")
+	tempDir := filepath.Join(s.confinedHome(), tempDirName)
+	for what, use := range map[string]func() error{
+		"nothing":      func() error { return nil },
+		"a file":       func() error { return os.WriteFile(filepath.Join(tempDir, "left"), nil, 0o600) },
+		"another mode": func() error { return os.Chmod(tempDir, 0o500) },
+		"a link":       func() error { return errors.Join(os.Remove(tempDir), os.Symlink(t.TempDir(), tempDir)) },
+	} {
+		if err := errors.Join(os.RemoveAll(tempDir), os.MkdirAll(tempDir, 0o700), use(), s.emptyConfinedHome()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Lstat(tempDir); (err == nil) != (what == "nothing") {
+			t.Errorf("after a command has left %s, the state of TMPDIR is: %v", what, err)
+		}
 	}
 }
