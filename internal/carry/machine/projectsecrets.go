@@ -2,11 +2,11 @@ package machine
 
 import (
 	"io"
-	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // This file recognises the secrets that projects commonly hold. A file's mode says nothing, because a umask of 077 makes
@@ -74,28 +74,19 @@ func textHoldsSecret(at string, text []byte) bool {
 }
 
 // IsDataDir reports whether a directory is the data directory of any node, or a copy of one.
-func IsDataDir(dir string) bool {
+func IsDataDir(dir string) bool { return isDataDirAt(unix.AT_FDCWD, dir) }
+
+// isDataDirAt is IsDataDir for a path that may be relative to the open directory base.
+func isDataDirAt(base int, dir string) bool {
 	for _, name := range []string{"incarnation", "identity"} {
-		if info, err := os.Lstat(filepath.Join(dir, name)); err != nil || !info.Mode().IsRegular() {
+		var st unix.Stat_t
+		var err error = unix.EINTR
+		for err == unix.EINTR {
+			err = unix.Fstatat(base, dir+"/"+name, &st, unix.AT_SYMLINK_NOFOLLOW)
+		}
+		if err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
 			return false
 		}
 	}
 	return true
-}
-
-// isInOtherDataDir reports whether a file lies in a data directory that the rules were not told about, and outside the paths
-// that the user has named there.
-func (r *rules) isInOtherDataDir(at string) bool {
-	if _, rights := r.enclosingArea(at); rights&mayRead != 0 && rights&(mayWrite|readOnly) == 0 && r.namedAncestor(at) == "" && !r.showAll {
-		return false // installed files are the most numerous, and are not examined
-	}
-	for up := range ancestors(at) {
-		if up != at && !r.dataDirs[up] && IsDataDir(up) {
-			return true
-		}
-		if _, isArea := r.areas[up]; isArea || r.namedPathCounts[up] > 0 {
-			break
-		}
-	}
-	return false
 }
