@@ -92,7 +92,8 @@ func (w *watcher) watch(f *dirState, name, at string, what uint32) (isNew bool) 
 	}
 	if w.inotifyFD >= 0 && (name != "" || isLocalFS(at)) {
 		var err error
-		if id, err = unix.InotifyAddWatch(w.inotifyFD, at, what); err != nil {
+		// Another name of the same file may need more events.
+		if id, err = unix.InotifyAddWatch(w.inotifyFD, at, what|unix.IN_MASK_ADD); err != nil {
 			id = -1
 		} else if _, has := w.targets[int32(id)]; !has && isOverBudget {
 			_, _ = unix.InotifyRmWatch(w.inotifyFD, uint32(id))

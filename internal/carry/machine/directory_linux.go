@@ -141,9 +141,11 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 		if now.Entries, err = d.readAll(); err != nil {
 			return err
 		}
-		names = make(map[string]bool)
-		for _, e := range slices.Concat(was.Entries, now.Entries) {
-			names[e.Name] = true
+		if known {
+			names = make(map[string]bool)
+			for _, e := range slices.Concat(was.Entries, now.Entries) {
+				names[e.Name] = true
+			}
 		}
 	} else {
 		now.Entries = d.refresh(was.Entries, names)
@@ -277,10 +279,10 @@ func (m *Machine) openDir(f *dirState) (*dirReader, error) {
 
 // readAll returns all entries that members may see.
 func (d *dirReader) readAll() (all []tree.Entry, err error) {
-	var names []string
+	var names []listedName
 	if d.partial {
 		for name := range d.state.lookedUp {
-			names = append(names, name)
+			names = append(names, listedName{name: name})
 		}
 	} else if d.fd >= 0 {
 		fd, err := unix.Open(procFDPath(d.fd), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -289,18 +291,31 @@ func (d *dirReader) readAll() (all []tree.Entry, err error) {
 		}
 		f := os.NewFile(uintptr(fd), d.state.path)
 		defer f.Close()
-		if names, err = f.Readdirnames(-1); err != nil {
+		entries, err := f.ReadDir(-1)
+		if err != nil {
 			return nil, err
 		}
+		names = make([]listedName, len(entries))
+		for i, e := range entries {
+			names[i] = listedName{e.Name(), e.Type().IsRegular()}
+		}
 	}
-	slices.Sort(names)
+	slices.SortFunc(names, func(a, b listedName) int { return strings.Compare(a.name, b.name) })
 	all = make([]tree.Entry, 0, len(names))
-	for _, name := range names {
-		if e, ok := d.entry(name); ok {
+	for _, n := range names {
+		// Watching a file before it is examined saves examining it twice.
+		watchesFirst := n.isFile && d.writable && !d.state.loaded
+		if e, ok := d.entry(n.name, watchesFirst); ok {
 			all = append(all, e)
 		}
 	}
 	return all, nil
+}
+
+// A listedName is a name that readAll has to examine.
+type listedName struct {
+	name   string
+	isFile bool // it was a regular file when the directory was read
 }
 
 // refresh returns the entries in was, with the given names read again. It does not modify was.
@@ -310,7 +325,7 @@ func (d *dirReader) refresh(was []tree.Entry, names map[string]bool) []tree.Entr
 		i, had := tree.Find(all, name)
 		e, has := tree.Entry{}, false
 		if !d.partial || d.state.lookedUp[name] {
-			e, has = d.entry(name)
+			e, has = d.entry(name, false)
 		}
 		if had == has && (!has || all[i] == e) {
 			continue
@@ -330,11 +345,17 @@ func (d *dirReader) refresh(was []tree.Entry, names map[string]bool) []tree.Entr
 	return all
 }
 
-// entry reads the entry for a name, and watches it if necessary. ok is false if the name does not exist.
-func (d *dirReader) entry(name string) (e tree.Entry, ok bool) {
+// entry reads the entry for a name, and watches it if necessary. ok is false if the name does not exist. With
+// watchesFirst, it expects a file that needs linkEvents.
+func (d *dirReader) entry(name string, watchesFirst bool) (e tree.Entry, ok bool) {
 	var st unix.Stat_t
 	if d.fd < 0 || name == ownEntryName || IsInternalName(name) {
 		return e, false
+	}
+	if watchesFirst {
+		d.machine.mu.Lock()
+		d.machine.watch(d.state, name, procFDPath(d.fd)+"/"+name, linkEvents)
+		d.machine.mu.Unlock()
 	}
 	if err := unix.Fstatat(d.fd, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		// An error other than ENOENT may come from a disconnected file system, so the name is listed as a file that
@@ -346,12 +367,12 @@ func (d *dirReader) entry(name string) (e tree.Entry, ok bool) {
 	case kind == tree.TypeFolder || st.Nlink > 1:
 		// Directories and hard-linked files can change without an event in this directory.
 		what = allEvents
-	case kind == tree.TypeFile && d.writable:
+	case kind == tree.TypeFile && d.writable && !watchesFirst:
 		what = linkEvents
 	}
 	if what != 0 {
 		d.machine.mu.Lock()
-		isNew := d.machine.watch(d.state, name, procFDPath(d.fd)+"/"+name, what)
+		isNew := d.machine.watch(d.state, name, procFDPath(d.fd)+"/"+name, what) || watchesFirst
 		if isNew && kind == tree.TypeFolder {
 			d.state.removals.note(name, "") // earlier removals are unknown
 		}

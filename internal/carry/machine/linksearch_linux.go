@@ -111,7 +111,12 @@ func (s *linkSearch) visit(dir string) {
 
 // readOutline reads a directory. After an error, the outline has the entries that could be read.
 func readOutline(dir string) (outline dirOutline, err error) {
-	entries, err := os.ReadDir(dir)
+	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return outline, err
+	}
+	defer f.Close()
+	entries, err := f.ReadDir(-1) // os.ReadDir would sort the files too
 	for _, e := range entries {
 		switch e.Type() {
 		case fs.ModeSymlink:
@@ -120,6 +125,8 @@ func readOutline(dir string) (outline dirOutline, err error) {
 			outline.Subdirs = append(outline.Subdirs, e.Name())
 		}
 	}
+	slices.Sort(outline.Links)
+	slices.Sort(outline.Subdirs)
 	outline.NumEntries = len(entries)
 	return outline, err
 }
