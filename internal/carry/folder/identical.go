@@ -18,7 +18,7 @@ func (f *Folder) mayBeRedundant(d *delivery, c *wire.FileChange) bool {
 	if !f.mayConflict(&stagedFile{FileChange: *c}) || f.mayReplace(c) {
 		return false
 	}
-	info, err := f.root.Lstat(c.Path)
+	info, err := d.lstat(c.Path)
 	if err != nil || !info.Mode().IsRegular() || info.Size() != c.Size {
 		return false
 	}

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"errors"
 	"io/fs"
 
 	"github.com/filchsched/filch/internal/blob/store"
@@ -41,8 +42,11 @@ func (f *Folder) tryLink(d *delivery, s *stagedFile) bool {
 	if at == "" {
 		return false
 	}
-	_ = f.root.Remove(s.tempPath)
-	return f.root.Link(at, s.tempPath) == nil
+	err := f.root.Link(at, s.tempPath)
+	if errors.Is(err, fs.ErrExist) && f.root.Remove(s.tempPath) == nil { // an earlier attempt has left this name behind
+		err = f.root.Link(at, s.tempPath)
+	}
+	return err == nil
 }
 
 // linkTarget returns the file at home to which the result file s can be hard-linked, or "" if it has to be a copy.

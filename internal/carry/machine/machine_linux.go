@@ -352,15 +352,23 @@ func checkNoSymlinkInDir(dir, at string) error {
 // the path. It follows no symbolic link, even one that another result has created since MayChange. The error wraps
 // fs.ErrNotExist if the directory does not exist yet. The caller must close the directory.
 func (m *Machine) Parent(at string) (*os.Root, error) {
-	if err := validatePath(at); err != nil {
-		return nil, err
-	}
-	fd, err := openPath(path.Dir(at), unix.O_PATH|unix.O_DIRECTORY)
+	fd, err := openParent(at)
 	if err != nil {
-		return nil, &fs.PathError{Op: "change", Path: at, Err: err}
+		return nil, err
 	}
 	defer unix.Close(fd)
 	return os.OpenRoot(procFDPath(fd))
+}
+
+// openParent is like Parent, but returns a descriptor with O_PATH.
+func openParent(at string) (fd int, err error) {
+	if err := validatePath(at); err != nil {
+		return -1, err
+	}
+	if fd, err = openPath(path.Dir(at), unix.O_PATH|unix.O_DIRECTORY); err != nil {
+		return -1, &fs.PathError{Op: "change", Path: at, Err: err}
+	}
+	return fd, nil
 }
 
 // IsCache reports whether a path is in a cache. New files in a cache stay on the node that created them, and never

@@ -33,8 +33,17 @@ func (r *Root) inParent(name string, f func(dir *os.Root, base string) error) er
 func (r *Root) OpenRoot(name string) (*os.Root, error) { return r.m.Parent(path.Join("/", name, "x")) }
 
 // Lstat is os.Root.Lstat.
-func (r *Root) Lstat(name string) (info fs.FileInfo, err error) {
-	err = r.inParent(name, func(dir *os.Root, base string) (err error) { info, err = dir.Lstat(base); return err })
+func (r *Root) Lstat(name string) (fs.FileInfo, error) {
+	at := path.Join("/", name)
+	dir, err := openParent(at) // this is the most frequent call, and an os.Root would double its system calls
+	if err != nil {
+		return nil, err
+	}
+	defer unix.Close(dir)
+	info, err := os.Lstat(procFDPath(dir) + "/" + path.Base(at))
+	if failure, ok := errors.AsType[*fs.PathError](err); ok {
+		failure.Path = at
+	}
 	return info, err
 }
 
