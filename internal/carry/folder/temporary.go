@@ -53,18 +53,19 @@ func tagProcessHasExited(owner string) bool {
 // isStaleTempName reports whether a name is that of a temporary file which no process can need.
 func isStaleTempName(name string) bool {
 	rest, ok := strings.CutPrefix(name, tempPrefix)
+	if !ok {
+		return false
+	}
 	at, owner, _ := strings.Cut(rest, "-")
 	began, err := strconv.ParseInt(at, 10, 64)
-	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || tagProcessHasExited(owner))
+	return err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || tagProcessHasExited(owner))
 }
 
 // newTempPath returns a new temporary name in a directory. The first call for a directory also deletes the stale
 // temporary files in it.
 func (f *Folder) newTempPath(d *delivery, dir string) string {
 	if _, known := f.sweptDirs.LoadOrStore(dir, true); !known {
-		if root, err := d.tx.Dir(dir); err == nil {
-			removeStaleTempFiles(root)
-		}
+		f.sweep(d, dir)
 		if d.target == toDirectory {
 			f.recordStagingDir(filepath.Join(f.dir, dir))
 		}
@@ -73,11 +74,30 @@ func (f *Folder) newTempPath(d *delivery, dir string) string {
 	return path.Join(dir, fmt.Sprintf("%s%d-%s-%d", tempPrefix, time.Now().Unix(), f.tempNameTag(), d.numTempNames))
 }
 
-// removeStaleTempFiles deletes the temporary files in a directory that no process needs.
-func removeStaleTempFiles(dir *os.Root) {
+// A process sweeps a directory with minNamesOfLargeDir names at most once in largeDirSweepInterval, because a "filch exec" for
+// each of its files would take quadratic time. Open still deletes the recorded files of every killed process.
+const minNamesOfLargeDir, largeDirSweepInterval = 1000, time.Minute
+
+// largeDirSweeps holds the time.Time of each large directory's latest sweep, by absolute path.
+var largeDirSweeps sync.Map
+
+// sweep deletes the stale temporary files in a directory that is about to get new ones.
+func (f *Folder) sweep(d *delivery, dir string) {
+	at, isRecorded := filepath.Join(f.dir, dir), d.target == toDirectory && stagingRecordDir() != ""
+	if latest, ok := largeDirSweeps.Load(at); ok && isRecorded && time.Since(latest.(time.Time)) < largeDirSweepInterval {
+		return
+	}
+	root, err := d.tx.Dir(dir)
+	if err == nil && removeStaleTempFiles(root) >= minNamesOfLargeDir && isRecorded {
+		largeDirSweeps.Store(at, time.Now())
+	}
+}
+
+// removeStaleTempFiles deletes the temporary files in a directory that no process needs. It returns how many names it has read.
+func removeStaleTempFiles(dir *os.Root) (numNames int) {
 	d, err := dir.Open(".")
 	if err != nil {
-		return
+		return 0
 	}
 	defer d.Close()
 	names, _ := d.Readdirnames(-1)
@@ -86,6 +106,7 @@ func removeStaleTempFiles(dir *os.Root) {
 			_ = dir.Remove(name)
 		}
 	}
+	return len(names)
 }
 
 // stagingRecordDir returns the directory with the records of where each Folder has created temporary files. A record is
