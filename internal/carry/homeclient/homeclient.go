@@ -349,7 +349,10 @@ func (s *Client) FetchPiece(ctx context.Context, e *view.Entry, from int64, buf 
 	if err != nil {
 		return store.Hash{}, err
 	}
-	h := s.Cache.storePiece(buf)
+	h := head.hash
+	if !head.isStored || len(head.buf) < len(buf) {
+		h = s.Cache.storePiece(buf)
+	}
 	s.Cache.rememberRange(place, store.File{Size: int64(len(buf)), Pieces: []store.Hash{h}})
 	return h, nil
 }

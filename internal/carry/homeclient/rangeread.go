@@ -25,6 +25,7 @@ type rangeRead struct {
 	state    rangeState
 	received int        // how much of buf has arrived, so that a broken stream loses nothing
 	hash     store.Hash // set for rangeCached and rangeReferred, and by offerRange
+	isStored bool       // offerRange has hashed buf and passed it to the store
 	relay    string     // set for rangeReferred
 	err      error      // set for rangeRefused
 }

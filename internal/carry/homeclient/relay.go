@@ -49,7 +49,7 @@ func (s *Client) offerToPeers(e *view.Entry) {
 // offerRange is like offerToPeers for a range that the home has sent, or has found among the cached contents.
 func (s *Client) offerRange(r *rangeRead) {
 	if r.state == rangeArrived {
-		r.hash = s.Cache.storePiece(r.buf)
+		r.hash, r.isStored = s.Cache.storePiece(r.buf), true
 	}
 	if r.state == rangeArrived || r.state == rangeCached {
 		s.Cache.Pieces.Offer(s.homeKey(), store.File{Size: int64(len(r.buf)), Pieces: []store.Hash{r.hash}})
