@@ -1,13 +1,13 @@
 package connections
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -17,6 +17,7 @@ import (
 // A linuxKernel talks to Linux over two sockets of sock_diag(7).
 type linuxKernel struct {
 	queries, announcements int
+	counters               int // the open file with the statistics of TCP
 	buf                    []byte
 }
 
@@ -53,8 +54,10 @@ func openKernel() (kernel, error) {
 	}
 	k := &linuxKernel{queries: queries, buf: make([]byte, 32<<10)}
 	k.announcements, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
+	var openErr error
+	k.counters, openErr = unix.Open("/proc/self/net/snmp", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	filter := unix.SockFprog{Len: uint16(len(announcementFilter)), Filter: &announcementFilter[0]}
-	err = errors.Join(err,
+	err = errors.Join(err, openErr,
 		unix.SetsockoptSockFprog(k.announcements, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &filter),
 		unix.SetsockoptInt(k.announcements, unix.SOL_SOCKET, unix.SO_RCVBUF, 4<<20),
 		unix.Bind(k.announcements, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: destroyGroups}))
@@ -68,16 +71,17 @@ func openKernel() (kernel, error) {
 func (k *linuxKernel) close() {
 	unix.Close(k.queries)
 	unix.Close(k.announcements)
+	unix.Close(k.counters)
 }
 
 func (k *linuxKernel) countOpens() (uint64, error) {
-	text, err := os.ReadFile("/proc/self/net/snmp")
+	n, err := unix.Pread(k.counters, k.buf, 0)
 	if err != nil {
 		return 0, err
 	}
 	var other int64
 	var active, passive uint64
-	values := string(text[strings.LastIndex(string(text), "\nTcp:")+1:])
+	values := string(k.buf[bytes.LastIndex(k.buf[:n], []byte("\nTcp:"))+1 : n])
 	_, err = fmt.Sscanf(values, "Tcp: %d %d %d %d %d %d", &other, &other, &other, &other, &active, &passive)
 	return active + passive, err
 }
