@@ -215,7 +215,23 @@ func (w Waiter) Precedes(other Waiter) bool {
 		return other.Account.isOutranked
 	}
 	a, b := siblingAccounts(w.Account, other.Account)
-	return a != b && cmp.Or(cmp.Compare(w.Class, other.Class), cmp.Compare(a.service, b.service), cmp.Compare(w.unservedSince(), other.unservedSince())) < 0
+	return a != b && cmp.Or(cmp.Compare(w.Class, other.Class), cmp.Compare(a.pastService(), b.pastService()), cmp.Compare(w.unservedSince(), other.unservedSince())) < 0
+}
+
+// pastService returns the service of an account that has a parent. It applies the floor, which First does only for the accounts
+// that compete.
+func (a *Account) pastService() float64 { return max(a.service, a.parent.floor) }
+
+// StaysAheadOf reports whether two accounts that hold nothing are siblings, and a has received no more than b.
+func (a *Account) StaysAheadOf(b *Account) bool {
+	return a.parent == b.parent && a.pastService() <= b.pastService()
+}
+
+// Follower describes, for Precedes, a later job with the same terms as w that was left out of the last call of First.
+func (w Waiter) Follower(a *Account, since time.Duration) Waiter {
+	a.isOutranked = w.Account.isOutranked
+	w.Account, w.Since = a, since
+	return w
 }
 
 // siblingAccounts returns the ancestors of two accounts of one line, possibly a and b themselves, that are siblings.

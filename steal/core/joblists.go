@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/filchsched/filch/steal/internal/local"
 	"github.com/filchsched/filch/steal/internal/share"
 )
 
@@ -115,6 +116,10 @@ func (s *jobSet) remove(j *job) {
 
 // A jobQueue holds waiting jobs in the order in which they began to wait.
 type jobQueue []*job
+
+// Len and Tenant implement local.TenantList.
+func (q jobQueue) Len() int                   { return len(q) }
+func (q jobQueue) Tenant(k int) *local.Tenant { return q[k].tenant }
 
 // searchPos returns the index of the first job with a queue position of at least place.
 func (q jobQueue) searchPos(place uint64) int {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
 	. "github.com/filchsched/filch/steal/core"
 	. "github.com/filchsched/filch/steal/internal/coretest"
@@ -36,15 +37,26 @@ func newLineFlood(t *testing.T, seed uint64) *flood {
 	for range 1 + rng.IntN(3) {
 		terms := Terms{Name: "p", Kind: task.KindProc, Needs: needs[rng.IntN(len(needs))], Nice: int8(5 * (rng.IntN(4) / 3))}
 		terms.Where.Local = seed%3 > 0
+		if seed%5 == 2 { // two lines for one job
+			terms.Needs.Memory = int64(1+rng.IntN(3)) << 30
+		}
+		if seed%5 == 4 && rng.IntN(2) == 0 {
+			terms.Nice, terms.Yield = fair.NiceMax, task.YieldRequeue
+		}
 		f.kinds = append(f.kinds, terms, terms)
 	}
 	return f
 }
 
 // TestCohortsInLinesChangeNoDecision is like TestCohortsChangeNoDecision for jobs that are set aside beside free cores.
-// It stops before a known fault: with the seeds 41 and 43, a line starts another one of several equal jobs first.
 func TestCohortsInLinesChangeNoDecision(t *testing.T) {
-	for seed := range uint64(steady.Rounds(6, 40)) {
+	seeds := []uint64{41, 43} // in these, a wide task and an older account set one job apart from its equals
+	for seed := range uint64(steady.Rounds(6, 150)) {
+		if !slices.Contains(seeds, seed) {
+			seeds = append(seeds, seed)
+		}
+	}
+	for _, seed := range seeds {
 		with, without := newLineFlood(t, seed), newLineFlood(t, seed)
 		for _, c := range without.Nodes {
 			c.DisableCohorts()

@@ -160,7 +160,7 @@ func (m *Machine) updateLines() {
 	if !m.usesLines {
 		return
 	}
-	all := m.provider.TenantsInLines()
+	all := m.tenantsInLines()
 	for _, x := range all {
 		x.isBehindWideTask = false
 	}
@@ -181,23 +181,11 @@ func (m *Machine) updateLines() {
 			m.RecheckEntitlement()
 		}
 	}
-}
-
-// NoteNeedsInLines records whether two tenants need different amounts in one line, and reports whether that is new.
-func (m *Machine) NoteNeedsInLines(all []*Tenant) (hasBecomeMixed bool) {
-	isMixed := false
-	for i := range m.lines {
-		k, first := m.lines[i].resource, slices.IndexFunc(all, func(x *Tenant) bool { return x.accounts[i] != nil })
-		differs := func(x *Tenant) bool { return x.accounts[i] != nil && x.needs[k] != all[first].needs[k] }
-		isMixed = isMixed || slices.ContainsFunc(all, differs)
+	for _, x := range all {
+		if x.leadsFollowers() {
+			x.cohort.markFollowers()
+		}
 	}
-	hasBecomeMixed, m.hasMixedLine = isMixed && !m.hasMixedLine, isMixed
-	return hasBecomeMixed
-}
-
-// IsInUniformLines reports whether a tenant must pass a line, and no task can be collecting its room ahead of it.
-func (m *Machine) IsInUniformLines(x *Tenant) bool {
-	return x.MustPassLines() && !m.hasMixedLine && !x.isBehindWideTask
 }
 
 // keepsReservation reports whether a tenant keeps its reservations although it may no longer be first in line, because
@@ -250,6 +238,9 @@ func (m *Machine) firstInLine(i int, all []*Tenant) *Tenant {
 		for n, x := range tenants {
 			if n != k && waiters[wide].Precedes(waiters[n]) && !m.keepsReservation(x) {
 				x.isBehindWideTask = true
+			}
+			if x.leadsFollowers() {
+				x.cohort.countBehind(func(f *Tenant) bool { return waiters[wide].Precedes(waiters[n].Follower(f.accounts[i], f.submittedAt)) })
 			}
 		}
 	}

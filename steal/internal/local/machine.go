@@ -37,7 +37,6 @@ type Machine struct {
 
 	lines        []machineLine
 	usesLines    bool          // some tenant has had an account in a line
-	hasMixedLine bool          // two tenants needed different amounts in one line at the last NoteNeedsInLines
 	linesChanged bool          // a task that passes a line has started or ended since updateLines
 	owedCheckAt  time.Duration // reserveForOwedTask does nothing before this time
 	keptRooms    []*ActiveRun  // the resources that are kept for tasks which have yet to arrive (core/turns.go)
@@ -66,13 +65,13 @@ type TenantWork interface {
 
 // A WorkProvider gives the machine access to the waiting work in the rest of the scheduler.
 type WorkProvider interface {
-	WaitingTenants() []*Tenant // returns the tenants that wait for room, least served first
-	TenantsInLines() []*Tenant // returns the waiting tenants that have accounts in lines
-	StartChild() bool          // starts a task that a function on this node has spawned
-	StartHeldChild() bool      // starts a spawned task that is held for a peer
-	StartOwedCall() bool       // starts a held call that has waited for its share of the cores
-	MayStartOutOfTurn() bool   // reports whether StartChild or StartOwedCall may find a task
-	StartBeyondCores()         // starts local tasks that may exceed the number of cores
+	WaitingTenants() []*Tenant  // returns the tenants that wait for room, least served first
+	Representatives() []*Tenant // returns the tenants with waiting tasks, but only the first of each Cohort
+	StartChild() bool           // starts a task that a function on this node has spawned
+	StartHeldChild() bool       // starts a spawned task that is held for a peer
+	StartOwedCall() bool        // starts a held call that has waited for its share of the cores
+	MayStartOutOfTurn() bool    // reports whether StartChild or StartOwedCall may find a task
+	StartBeyondCores()          // starts local tasks that may exceed the number of cores
 
 	VisitWaitingTenants(visit func(*Tenant) (tried bool)) // visits WaitingTenants, skipping visits that would do nothing
 	// Reports whether a job's calls share workers with tasks that another job has spawned.

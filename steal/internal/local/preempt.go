@@ -256,6 +256,7 @@ func (m *Machine) preemptForResources() {
 		if keeper != nil {
 			m.ReleaseReservations(keeper)
 		}
+		x.BeforeReserve()
 		x.hasPreempted, x.isBehindWideTask = true, false
 		m.reserve(x) // the freed resources go to this tenant
 		for _, p := range back {

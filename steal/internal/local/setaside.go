@@ -6,22 +6,6 @@ import "slices"
 // only the last of a cohort in tree order, as a scout. If the walk sets the scout aside before anything else happens, it would
 // have done the same with the others, which leaves them as they are. Otherwise the next to last is woken, and so on.
 
-// A Cohort is shared by the tenants of interchangeable jobs that have started nothing (core/cohort.go).
-type Cohort struct {
-	tree   *tenantTree // nil unless the cohort is in tenantTree.cohorts
-	asleep []*Tenant   // members that are set aside, in tree order; they are not in tenantTree.setAside
-	scout  *Tenant     // the member that the current walk has woken last, or nil
-}
-
-// SetCohort records the tenant's cohort, which is nil if it has none.
-func (x *Tenant) SetCohort(g *Cohort) {
-	if old := x.cohort; x.isAsleep {
-		old.asleep, x.isAsleep = slices.DeleteFunc(old.asleep, func(o *Tenant) bool { return o == x }), false
-		old.tree.setAside = append(old.tree.setAside, x)
-	}
-	x.cohort = g
-}
-
 // setAside remembers a tenant that could not use its turn, for the next walk.
 func (m *Machine) setAside(x *Tenant) {
 	t, g := &m.tenants, x.cohort
@@ -38,37 +22,56 @@ func (m *Machine) setAside(x *Tenant) {
 	}
 }
 
-// isStuck reports whether a turn would change nothing, because the first resource in a tenant's order is lacking and reserved.
+// isStuck reports whether a turn would change nothing, because the tenant is behind a wide task, or because it lacks memory or a
+// named resource and reserve would leave all reservations as they are.
 func (m *Machine) isStuck(x *Tenant) bool {
-	if !m.IsInUniformLines(x) || x.terms.IsFiller() {
+	if !x.MustPassLines() || !x.IsBlockedOnRoom() {
 		return false
 	}
-	lacking := m.lackingResource(x.terms, 1, ResMemory)
-	for k := range m.resources {
-		if k > lacking && m.resourceNeed(x.terms, k) > 0 || k != lacking && m.resources[k].reservedFor == x {
+	if x.isBehindWideTask {
+		return true
+	}
+	lacking, hasStopped := m.lackingResource(x.terms, 1, ResMemory), false
+	for k := len(m.resources) - 1; k >= ResCores; k-- {
+		switch keeper := m.resources[k].reservedFor; {
+		case hasStopped && keeper == x:
 			return false
+		case hasStopped || m.resourceNeed(x.terms, k) == 0:
+		case keeper == nil:
+			return false
+		default:
+			hasStopped = keeper != x || k == lacking
 		}
 	}
-	return lacking != noShortage && m.resources[lacking].reservedFor != nil && x.IsBlockedOnRoom()
+	return lacking != noShortage
 }
 
 // wakeSetAside lets the tenants that were set aside compete again, or a scout in place of a cohort.
 func (m *Machine) wakeSetAside() {
 	t := &m.tenants
+	t.cohorts = slices.DeleteFunc(t.cohorts, func(g *Cohort) bool {
+		g.scout = nil
+		if len(g.asleep) == 0 || !m.mayStayAsleep(g) {
+			for _, x := range g.asleep {
+				x.isAsleep, t.setAside = false, append(t.setAside, x)
+			}
+			g.tree, g.asleep = nil, nil
+		}
+		return g.tree == nil
+	})
 	for _, x := range t.setAside {
 		x.leaf.SetWant(x.hasTasks())
 	}
 	t.setAside = t.setAside[:0]
-	t.cohorts = slices.DeleteFunc(t.cohorts, func(g *Cohort) bool {
-		g.scout = nil
-		if len(g.asleep) == 0 {
-			g.tree = nil
-		}
-		return g.tree == nil
-	})
 	t.scouted = append(t.scouted[:0], t.cohorts...)
 	for t.wakeScouts() && !m.mayUseScouts() {
 	}
+}
+
+// mayStayAsleep reports whether a walk would treat a cohort's members alike. If the first is stuck, then so are the others.
+func (m *Machine) mayStayAsleep(g *Cohort) bool {
+	first := g.Members.Tenant(0)
+	return m.isStuck(first) && !m.mustLetOthersStart(first)
 }
 
 // mayUseScouts reports whether a walk follows in plain tree order, in which a stuck tenant's turn starts or thaws no task.

@@ -2,6 +2,7 @@ package local
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -206,15 +207,8 @@ func (m *Machine) startOnFreeCores() {
 
 // mustLetOthersStart reports whether x is a filler, and a more urgent job waits. A filler that took a free core on its turn
 // would delay that job until it was frozen.
-func (m *Machine) mustLetOthersStart(x *Tenant) (must bool) {
-	if !x.terms.IsFiller() {
-		return false
-	}
-	m.provider.VisitWaitingTenants(func(other *Tenant) (tried bool) {
-		must = must || x.givesWayTo(other)
-		return false
-	})
-	return must
+func (m *Machine) mustLetOthersStart(x *Tenant) bool {
+	return x.terms.IsFiller() && slices.ContainsFunc(m.provider.Representatives(), func(o *Tenant) bool { return x.givesWayTo(o) && m.WaitsForRoom(o) })
 }
 
 // startInTreeOrder gives the free cores to the least served tenants. It sets aside those for which passOver holds, and reports
@@ -227,12 +221,12 @@ func (m *Machine) startInTreeOrder(passOver func(*Tenant) bool) (hasPassedOver b
 			break
 		}
 		x := leaf.Owner.(*Tenant)
-		if len(t.scouted) > 0 && !m.isStuck(x) && t.wakeScouts() {
-			continue
-		}
 		if passOver(x) {
 			leaf.SetWant(false)
 			t.setAside, hasPassedOver, owedCalls = append(t.setAside, x), true, false
+			continue
+		}
+		if len(t.scouted) > 0 && !m.isStuck(x) && t.wakeScouts() {
 			continue
 		}
 		if m.startChildFirst(x) {
@@ -274,7 +268,6 @@ func (m *Machine) StartNextTask(x *Tenant) (started, waiting bool) {
 		return false, x.IsBlockedOnRoom()
 	}
 	if x.isBehindWideTask {
-		x.BeforeReserve()
 		return false, x.IsBlockedOnRoom()
 	}
 	if x.cohort == nil || !m.isStuck(x) { // StartNext takes a job out of its cohort
