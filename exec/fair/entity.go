@@ -56,7 +56,7 @@ func (e *entity) Reweigh(weight int64) {
 	if debt := e.vruntime - p.minVruntime; debt > 0 {
 		e.vruntime = p.minVruntime + int64(float64(debt)*float64(e.weight)/float64(weight))
 	}
-	e.weight = weight
+	e.weight, p.heaviestQueued = weight, max(p.heaviestQueued, weight)
 	if e.heapIndex >= 0 {
 		p.fix(int(e.heapIndex))
 	}
@@ -129,6 +129,9 @@ func (e *entity) markInactive() {
 		e.inactive = true
 		e.parent.activeWeight -= e.weight
 		bound := e.toVruntime(maxCreditSlices * int64(e.parent.q.slice))
+		if e.isUnserved() {
+			bound = 0 // equal jobs that wait for another resource must stay interchangeable; see ReturnsAfter
+		}
 		e.savedLag = min(0, max(e.vruntime-e.parent.minVruntime, -bound))
 	}
 }
@@ -147,6 +150,8 @@ type Group struct {
 	heap         []*entity // the queued jobs and subgroups, as a binary min-heap by vruntime
 	minVruntime  int64     // vruntime of the child last chosen as the least served (the floor); never decreases
 	activeWeight int64     // total weight of the children that are queued or have unsettled turns
+	// heaviestQueued is at least the weight of each queued child. It spares a search if all weights are equal.
+	heaviestQueued int64
 
 	name          string            // path from the root, if Child created the group
 	subgroups     map[string]*Group // subgroups created by Child
@@ -168,6 +173,7 @@ func (g *Group) NewGroup(weight int64) *Group {
 func (g *Group) SetWeight(weight int64) {
 	if g.parent != nil && !g.inactive {
 		g.parent.activeWeight += max(1, weight) - g.weight
+		g.parent.heaviestQueued = max(g.parent.heaviestQueued, weight)
 	}
 	g.weight = max(1, weight)
 }
@@ -292,6 +298,9 @@ func (j *Job) updateQueued() {
 // turn uses the heap while the caller holds its lock.
 
 func (g *Group) push(e *entity) {
+	if len(g.heap) == 0 || e.weight > g.heaviestQueued {
+		g.heaviestQueued = e.weight
+	}
 	e.heapIndex = int32(len(g.heap))
 	g.heap = append(g.heap, e)
 	g.up(int(e.heapIndex))

@@ -27,6 +27,7 @@
 //     maxCreditSlices below the floor. Any such bound keeps it first in line for as much as it can use. Clamping
 //     continuously instead deprives it of its share (Jain's index was 0.72 in a simulation).
 //   - A new entity starts one slice in debt. Otherwise a stream of one-task jobs would starve all other jobs.
+//   - A job that waits behind lighter jobs which have not started gets its share of their first turns (backlog.go).
 //
 // A group may have a guaranteed minimum and a ceiling for each resource (share.go). Groups below their minimum take
 // priority regardless of weights, starting with the group that holds the smallest fraction of its minimum, as in
@@ -203,6 +204,9 @@ func (q *Queue) Settle(t Turn, used time.Duration) {
 	q.prepaidNanos -= t.paid
 	q.checkPrepaid()
 	j.settle(t.paid, max(0, int64(used)))
+	if j.usedNanos == 0 && used > 0 {
+		j.creditHeavierSiblings(used)
+	}
 	j.usedNanos += max(0, int64(used))
 	if j.resourcesPerTurn != nil {
 		j.holdResources(-1)

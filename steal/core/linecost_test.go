@@ -100,7 +100,6 @@ func TestStepsDoNotVisitAllJobsInALine(t *testing.T) {
 				q.runOtherTasks(t, 50)
 				running, q.examinedCount = q.examinedCount, 0
 				q.finish(t, q.running, jobs)
-				t.Log(jobs, submitting, running, q.examinedCount)
 				return submitting, running, q.examinedCount
 			}
 			fewSubmitting, fewRunning, fewEmptying := looks(100)

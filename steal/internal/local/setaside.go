@@ -3,7 +3,7 @@ package local
 import "slices"
 
 // Each walk of the tenant tree wakes the tenants that were set aside. To keep a long line for a device cheap, this file wakes
-// only the last of a cohort in tree order, as a scout. If the walk sets the scout aside before anything else happens, it would
+// only the last of a cohort (cohort.go) in tree order, as a scout. If the walk sets the scout aside before anything else happens, it would
 // have done the same with the others, which leaves them as they are. Otherwise the next to last is woken, and so on.
 
 // setAside remembers a tenant that could not use its turn, for the next walk.
