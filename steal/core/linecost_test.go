@@ -117,6 +117,18 @@ func TestStepsDoNotVisitAllJobsInALine(t *testing.T) {
 	}
 }
 
+// TestStepsVisitWaitingFillersOnlyAFewTimes counts the looks at fillers, each of which is passed over for every urgent task.
+func TestStepsVisitWaitingFillersOnlyAFewTimes(t *testing.T) {
+	looks := func(jobs int) uint64 {
+		q := newLongLine(fillersInLine, jobs)
+		q.runOtherTasks(t, 20)
+		return q.examinedCount
+	}
+	if few, many := looks(40), looks(200); many > 6*few {
+		t.Errorf("%d looks with 40 fillers, and %d with 200", few, many)
+	}
+}
+
 // BenchmarkTasksBesideALine measures 200 tasks beside so many jobs that wait in a line.
 func BenchmarkTasksBesideALine(b *testing.B) {
 	for _, test := range append(lineCases, fillersInLine) {
