@@ -69,6 +69,7 @@ filch reports the progress of each job with these words:
 			if err != nil {
 				return err
 			}
+			defer client.ReuseConnections()()
 			links, missing, err := findJobsToCancel(ctx, client, args, states, c.ErrOrStderr())
 			if err != nil {
 				return err

@@ -57,6 +57,7 @@ The exit code is 0 if the whole output was printed, even if tasks failed or were
 			if err != nil {
 				return err
 			}
+			defer client.ReuseConnections()()
 			jobs, err := selector.Resolve(cli.ContextOf(c), client, args, nil)
 			shown.hasSeveralJobs = len(jobs) > 1
 			var incomplete error
@@ -132,6 +133,7 @@ fails, if a part of the output is missing, or if result files could not be writt
 			if err != nil {
 				return err
 			}
+			defer client.ReuseConnections()()
 			job, err := selector.ResolveOne(cli.ContextOf(c), client, args[0])
 			if err != nil {
 				return explainRunIsNotJob("attach", args, err)

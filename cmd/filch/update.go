@@ -41,6 +41,7 @@ func newUpdateCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer client.ReuseConnections()()
 			jobs, err := selector.Resolve(ctx, client, args, nil)
 			if err != nil {
 				return err

@@ -57,6 +57,7 @@ and ` + fmt.Sprint(cli.ExitTimedOut) + ` if the --timeout expired.`,
 			if err != nil {
 				return err
 			}
+			defer client.ReuseConnections()()
 			jobs, err := selector.Resolve(ctx, client, args, states)
 			if err != nil {
 				return err

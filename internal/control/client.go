@@ -21,8 +21,8 @@ import (
 	"github.com/filchsched/filch/internal/base/interop"
 )
 
-// A Client sends requests to one node over its Unix socket. It keeps no connection between calls and is safe for
-// concurrent use.
+// A Client sends requests to one node over its Unix socket. It keeps no connection between calls, unless
+// ReuseConnections is called, and is safe for concurrent use.
 type Client struct {
 	socket string
 	dial   dialer
@@ -66,6 +66,16 @@ func newClient(socket string, patience time.Duration, dial dialer) *Client {
 }
 
 type dialer func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// ReuseConnections makes the client keep its connections between calls, until the caller calls stop. It is for callers that
+// send many requests in a row. It must not be called while a request is in progress.
+func (c *Client) ReuseConnections() (stop func()) {
+	transport := c.http.Transport.(*http.Transport).Clone()
+	// The client closes an idle connection long before the node would, because a POST that met the closing would fail.
+	transport.DisableKeepAlives, transport.IdleConnTimeout = false, idleTimeout/10
+	c.http.Transport = transport
+	return transport.CloseIdleConnections
+}
 
 // Socket returns the path of the node's socket.
 func (c *Client) Socket() string { return c.socket }

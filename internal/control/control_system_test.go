@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -147,5 +148,30 @@ func TestPlaces(t *testing.T) {
 	var absent *NotRunningError
 	if _, err := Find(ctx, "", env("FILCH_SOCKET", "/proc/no/such.sock")); !errors.As(err, &absent) || !strings.Contains(err.Error(), "/proc/no/such.sock") {
 		t.Error(err)
+	}
+}
+
+func TestAClientReusesItsConnectionOnlyOnRequest(t *testing.T) {
+	served, _ := serve(t)
+	var dials atomic.Int32
+	client := newClient(served.socket, responseTimeout, func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dials.Add(1)
+		return served.dial(ctx, network, addr)
+	})
+	const requests = 5
+	countDials := func() int32 {
+		for range requests {
+			if _, err := client.Node(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return dials.Swap(0)
+	}
+	if got := countDials(); got != requests {
+		t.Errorf("by default, %d requests open %d connections", requests, got)
+	}
+	defer client.ReuseConnections()()
+	if got := countDials(); got != 1 {
+		t.Errorf("with ReuseConnections, %d requests open %d connections", requests, got)
 	}
 }
