@@ -25,7 +25,8 @@ type Packer struct {
 	template  *Template
 	limits    Packing
 	seq       uint64
-	readAhead []Row // rows that have been read but not yet packed
+	readAhead []Row // the rows of the previous command, followed by those that have been read but not yet packed
+	numPacked int   // how many rows belong to the previous command
 	sourceErr error // the error that ended source, usually io.EOF
 }
 
@@ -65,16 +66,17 @@ func (k *Packer) Next() (Row, error) {
 	}
 	row := Row{Seq: k.seq, Columns: rows[0].Columns, Sources: rows[0].Sources}
 	if len(rows) > 1 {
-		row.Columns = slices.Clip(row.Columns) // so that append does not modify the source's slice
-		for _, r := range rows[1:] {
+		row.Columns = make([]string, 0, len(rows)*len(row.Columns))
+		for _, r := range rows {
 			row.Columns = append(row.Columns, r.Columns...)
 		}
 	}
 	return row, nil
 }
 
-// nextBatch returns the rows that go into the next command.
+// nextBatch returns the rows that go into the next command. They are valid until the next call.
 func (k *Packer) nextBatch() ([]Row, error) {
+	k.readAhead, k.numPacked = slices.Delete(k.readAhead, 0, k.numPacked), 0
 	var size, n int
 	for ; n < k.limits.Most; n++ {
 		if n == len(k.readAhead) && !k.readMore() {
@@ -97,9 +99,8 @@ func (k *Packer) nextBatch() ([]Row, error) {
 		n = (n + k.limits.Share - 1) / k.limits.Share
 		k.limits.Most, k.limits.Share = n, 1
 	}
-	rows := k.readAhead[:n:n]
-	k.readAhead = k.readAhead[n:]
-	return rows, nil
+	k.numPacked = n
+	return k.readAhead[:n:n], nil
 }
 
 // readMore appends one more row to readAhead. It returns false if the source has ended.
