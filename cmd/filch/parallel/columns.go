@@ -70,10 +70,11 @@ func ParseTrim(s string) (Trim, error) {
 const whiteSpace = " \t\n\r\f\v"
 
 func (t Trim) apply(s string) string {
-	if t&TrimLeft != 0 {
+	// The comparisons spare most values the calls, which are slow in a table with many columns.
+	if t&TrimLeft != 0 && s != "" && s[0] <= ' ' {
 		s = strings.TrimLeft(s, whiteSpace)
 	}
-	if t&TrimRight != 0 {
+	if t&TrimRight != 0 && s != "" && s[len(s)-1] <= ' ' {
 		s = strings.TrimRight(s, whiteSpace)
 	}
 	return s

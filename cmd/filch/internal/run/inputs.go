@@ -107,8 +107,12 @@ func (o *runOptions) activeDialect() *dialect {
 	return o.dialect
 }
 
-// tagOf returns the tag for the output of row. The tag and a tab are printed before each line.
+// tagOf returns the tag for the output of row. The tag and a tab are printed before each line. It returns ""
+// if neither the output nor the files of --results have tags, because joining the columns of a wide row takes time.
 func (in *runInputs) tagOf(row parallel.Row) string {
+	if !in.tagsOutput && in.results == nil {
+		return ""
+	}
 	tag := strings.Join(row.Columns, " ")
 	if in.tagTemplate != nil {
 		tag = in.tagTemplate.Line(row)
