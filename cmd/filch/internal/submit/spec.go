@@ -24,11 +24,11 @@ func (o *submitOptions) specOf(s *control.Submission, members []control.Member) 
 
 // compile compiles s and prints its notices.
 func (o *submitOptions) compile(s *control.Submission, members []control.Member, notices *inputs.Hints) (*jobspec.Plan, error) {
-	if err := refuseBatchScripts(&o.scripts, s); err != nil {
-		return nil, err
-	}
 	spec, err := o.specOf(s, members)
 	if err != nil {
+		return nil, err
+	}
+	if err := refuseBatchScripts(&o.scripts, spec); err != nil {
 		return nil, err
 	}
 	facts := jobspec.Observe(spec, members, o.Home)
