@@ -1,7 +1,11 @@
 package render
 
 import (
+	"bufio"
+	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"io"
 	"slices"
@@ -98,9 +102,10 @@ func formatSeconds(seconds float64) string {
 
 // WriteJSON writes v to w as JSON.
 func WriteJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
+	// Unlike a json.Encoder, this one indents while it encodes, and does not hold the whole text in memory.
+	out := bufio.NewWriter(w)
+	err := jsonv2.MarshalEncode(jsontext.NewEncoder(out, json.DefaultOptionsV1(), jsontext.WithIndent("  ")), v, json.DefaultOptionsV1())
+	return cmp.Or(out.Flush(), err) // Flush returns a write error without the encoder's wrapping
 }
 
 // maxNodesListed is the number of nodes that a message lists by name before it just counts the rest.
