@@ -164,7 +164,11 @@ func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 		v, _ = result.(R)
 		return v, err
 	}
-	if !u.isDone() {
+	switch {
+	case u.isDone():
+	case u.canJoin(ctx): // await would do the same, but add a frame to each level of a recursion
+		u.joinChild()
+	default:
 		if err := u.await(ctx); err != nil {
 			return v, u.withLastFailure(err)
 		}
@@ -241,14 +245,14 @@ func (f *untypedFuture) lastFailure(seen visitedFutures) error {
 func (*Future[R]) isFuture() {}
 
 func (f *untypedFuture) await(ctx context.Context) error {
+	if f.canJoin(ctx) {
+		f.joinChild()
+		return nil
+	}
 	if c := f.parentStack; c != nil && c.Current() {
-		if f.child.joinHandle != nil && f.isCancelledWith(ctx) {
-			f.joinChild(c)
-			return nil
-		}
 		err := f.waitLendingCore(ctx, c)
 		if err == nil && f.child.joinHandle != nil {
-			f.joinChild(c) // the child has ended, so this only recycles it
+			f.joinChild() // the child has ended, so this only recycles it
 		}
 		return err
 	}
@@ -258,11 +262,16 @@ func (f *untypedFuture) await(ctx context.Context) error {
 	return f.waitDone(ctx)
 }
 
-// joinChild runs the child or waits for it, and then recycles it.
-func (f *untypedFuture) joinChild(c *exec.Ctx) {
+// canJoin reports whether the current goroutine can wait for the call with joinChild, and need not watch ctx.
+func (f *untypedFuture) canJoin(ctx context.Context) bool {
+	return f.parentStack != nil && f.parentStack.Current() && f.child.joinHandle != nil && f.isCancelledWith(ctx)
+}
+
+// joinChild runs the child or waits for it, and then recycles it. It must be called on the parent's stack.
+func (f *untypedFuture) joinChild() {
 	t := f.child.joinHandle
 	f.child.joinHandle = nil
-	t.Join(c)
+	t.Join(f.parentStack)
 	f.child.recycle()
 }
 
