@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/internal/base/pack"
@@ -80,6 +81,14 @@ func (e *encoder) enterContainer(k pack.Kind, n int) error {
 	e.depth++
 	e.buf = pack.AppendHead(e.buf, k, n)
 	return e.checkSize()
+}
+
+// sampledElements is the number of elements from which the encoded length of a longer slice is estimated.
+const sampledElements = 64
+
+// reserve makes room for n elements of the given size, so that the buffer of a long slice is not copied many times.
+func (e *encoder) reserve(n, size int) {
+	e.buf = slices.Grow(e.buf, min(n, MaxValue/size)*size)
 }
 
 func (e *encoder) writeNil() { e.buf = pack.AppendNil(e.buf) }

@@ -246,7 +246,11 @@ func (m *planCompiler) compileSliceOrArray(p *codecPlan, t reflect.Type) {
 		if err := e.enterContainer(pack.Array, n); err != nil {
 			return err
 		}
+		start := len(e.buf)
 		for i := range n {
+			if i == sampledElements {
+				e.reserve(n-i, min((len(e.buf)-start)/i+1, size+1))
+			}
 			if err := elem.encode(e, v.Index(i)); err != nil {
 				return prependPath(indexPath(i), err)
 			}
