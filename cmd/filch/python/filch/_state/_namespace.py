@@ -30,7 +30,7 @@ from ._packing import NOTHING, BlobStore, Definition, Packed, Writer, write_argu
 from ._parts import Route, Variable, find_parts, is_data_class, may_have_parts
 from ._pickler import CODE, NAMED_OBJECTS, SCALARS, CallPickler, ScriptMode, global_name
 from ._project import is_seeded_by_script
-from ._rebuild import main_globals, project_object
+from ._rebuild import input_value, main_globals, project_object
 from ._references import METHODS, Index, attributes_of, is_importable, library_objects, objects_in, objects_of
 from ._references import FROZEN_DICTS, paused_collector, shared_objects_in
 from ._registries import check_registrations
@@ -154,6 +154,8 @@ class _ArgumentPickler(CallPickler):
         self._reduce_future = reduce_future
 
     def reducer_override(self, value: Any) -> Any:
+        if value is input_value:  # each future becomes a call of it, and cloudpickle is slow to find it
+            return NotImplemented
         if not issubclass(type(value), Future):
             return super().reducer_override(value)
         if self._reduce_future is None:
