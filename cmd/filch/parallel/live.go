@@ -68,9 +68,9 @@ type liveWriter struct {
 }
 
 func (l *liveWriter) Write(p []byte) (int, error) {
-	n := bytes.LastIndexByte(p, '\n') + 1
-	if n > 0 {
-		n += len(l.partialLine)
+	n := 0
+	if bytes.IndexByte(p, '\n') >= 0 { // this search is many times faster than the one from the end
+		n = len(l.partialLine) + bytes.LastIndexByte(p, '\n') + 1
 	}
 	l.partialLine = append(l.partialLine, p...)
 	if l.sequencer.config.Pieces || n == 0 && len(l.partialLine) > maxPartialLineSize {
