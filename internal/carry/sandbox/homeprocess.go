@@ -92,6 +92,6 @@ func (o *machineClient) noteLookup(at string, s *wire.QueryReply) {
 	if i, has := tree.Find(f.Entries, e.Name); known && f.Partial && !has && !s.Missing {
 		f.Entries = slices.Insert(slices.Clone(f.Entries), i, e)
 		f.sum = wire.DirChecksum(&f.Folder)
-		o.listings[dir] = f
+		o.setListingLocked(dir, f)
 	}
 }

@@ -68,6 +68,7 @@ type machineClient struct {
 	numCommands          int                     // how many commands are running
 	prefetcher           *prefetcher             // fetches files before commands open them; nil while no command runs
 	stopPrefetch         func()
+	dirsWithNewFiles     map[string]bool // the listings since the last takeNewFiles; nil stands for all of them
 
 	// offerToKernel passes prefetched contents to the kernel (see view.View.Offer). It is set before the first command.
 	// If it is nil, the kernel requests the contents when a command reads them.
@@ -204,7 +205,7 @@ func (o *machineClient) storeListings(of uint64, folders []wire.DirUpdate) map[s
 			delete(o.listings, f.Path)
 			delete(by.watchedDirs, f.Path)
 		} else {
-			o.listings[f.Path] = now
+			o.setListingLocked(f.Path, now)
 			if !known {
 				o.noteCachedFiles(f)
 			}

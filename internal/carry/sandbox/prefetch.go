@@ -44,8 +44,9 @@ type prefetchTarget interface {
 	prefetchFile(ctx context.Context, e *view.Entry)
 	// isLowOnSpace reports whether prefetched files could take disk space that other files need.
 	isLowOnSpace() bool
-	// knownFiles returns the files that are known by now, sorted by path, or nil if the initial list is complete.
-	knownFiles() []view.Entry
+	// takeNewFiles returns the files that have become known or have changed since the previous call, sorted by path. It may
+	// return others again.
+	takeNewFiles() []view.Entry
 }
 
 func (b *pooledSandbox) missingFile(path string) (view.Entry, bool) {
@@ -57,7 +58,7 @@ func (b *pooledSandbox) prefetchFile(ctx context.Context, e *view.Entry) { _ = b
 
 func (b *pooledSandbox) isLowOnSpace() bool { return b.inputs.space.isLowOnSpace() }
 
-func (b *pooledSandbox) knownFiles() []view.Entry { return nil }
+func (b *pooledSandbox) takeNewFiles() []view.Entry { return nil }
 
 const (
 	// maxConcurrentPrefetches is how many batches of small files are fetched at a time.
@@ -260,26 +261,42 @@ func (a *prefetcher) extendReadahead(at int) {
 	}
 }
 
-// findOrRefresh returns the index of a file in files. If the file is not there, it first reloads files from the target.
+// findOrRefresh returns the index of a file in files. If the file is not there, it first adds the target's new files.
 // The caller holds mu.
 func (a *prefetcher) findOrRefresh(file string) (at int, ok bool) {
 	if at, ok = a.find(file); ok {
 		return at, ok
 	}
-	all := a.target.knownFiles()
-	if len(all) == 0 {
+	added := a.target.takeNewFiles()
+	if len(added) == 0 {
 		return at, false
 	}
 	last := ""
 	if a.nextIndex > 0 {
 		last = a.files[a.nextIndex-1].Path
 	}
-	if a.files = all; last != "" {
+	a.mergeFiles(added)
+	if last != "" {
 		a.nextIndex, _ = a.find(last)
 		a.nextIndex = min(a.nextIndex+1, len(a.files))
 	}
 	return a.find(file)
 }
+
+// mergeFiles adds sorted entries to files, in place of those with the same paths. The caller holds mu.
+func (a *prefetcher) mergeFiles(added []view.Entry) {
+	from, _ := a.find(added[0].Path)
+	to, isKnown := a.find(added[len(added)-1].Path)
+	if isKnown {
+		to++
+	}
+	merged := slices.Concat(added, a.files[from:to])
+	slices.SortStableFunc(merged, comparePaths)
+	merged = slices.CompactFunc(merged, func(x, y view.Entry) bool { return x.Path == y.Path })
+	a.files = slices.Replace(a.files, from, to, merged...)
+}
+
+func comparePaths(x, y view.Entry) int { return strings.Compare(x.Path, y.Path) }
 
 // find returns the index at which a path is, or would be, in files.
 func (a *prefetcher) find(path string) (at int, ok bool) {

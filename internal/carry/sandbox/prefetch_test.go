@@ -3,11 +3,13 @@ package sandbox
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/filchsched/filch/internal/carry/homeclient"
 	"github.com/filchsched/filch/internal/carry/homeconn"
 	"github.com/filchsched/filch/internal/carry/view"
+	"github.com/filchsched/filch/internal/carry/view/tree"
 )
 
 // TestAReaderWaitsForFewFiles: a command that reads a folder in any order hardly waits, and one that reads a file here and there has nothing fetched in vain.
@@ -64,4 +66,43 @@ func order(n int) (all []int) {
 		all = append(all, i)
 	}
 	return all
+}
+
+// A countingTarget counts the entries that a prefetcher receives.
+type countingTarget struct {
+	*machineClient
+	numEntries int
+}
+
+func (c *countingTarget) takeNewFiles() []view.Entry {
+	added := c.machineClient.takeNewFiles()
+	c.numEntries += len(added)
+	return added
+}
+
+// TestAWalkThroughATreeSortsEachFileOnce misses a file in each of many directories, right after it has been listed.
+func TestAWalkThroughATreeSortsEachFileOnce(t *testing.T) {
+	const numDirs = 200
+	target := &countingTarget{machineClient: newMachineClient(nil, "")}
+	a := &prefetcher{target: target}
+	list := func(dir string, names ...string) {
+		var f cachedListing
+		for _, name := range names {
+			f.Entries = append(f.Entries, tree.Entry{Name: name, Mode: tree.TypeFile})
+		}
+		target.setListingLocked(dir, f)
+		if _, ok := a.findOrRefresh(dir + "/" + names[len(names)-1]); !ok {
+			t.Fatalf("the last file of %s is unknown", dir)
+		}
+		a.findOrRefresh("/usr/lib/unlisted")
+	}
+	list("/p", "0.txt", "z.txt")
+	for i := range numDirs {
+		list(fmt.Sprint("/p/", i), "a", "b")
+	}
+	list("/p", "0.txt", "z.txt", "zz.txt")
+	const numFiles = 2*numDirs + 3
+	if len(a.files) != numFiles || !slices.IsSortedFunc(a.files, comparePaths) || target.numEntries != numFiles+2 {
+		t.Errorf("%d entries were passed for a list of %d, want %d files in order", target.numEntries, len(a.files), numFiles)
+	}
 }

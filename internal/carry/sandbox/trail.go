@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -171,7 +172,7 @@ func (o *machineClient) startPrefetch(ctx context.Context) (end func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.numCommands++; o.numCommands == 1 {
-		o.prefetcher = newPrefetcher(o, o.client, nil, nil)
+		o.prefetcher, o.dirsWithNewFiles = newPrefetcher(o, o.client, nil, nil), nil
 		o.stopPrefetch = o.prefetcher.run(context.WithoutCancel(ctx))
 	}
 	return func() {
@@ -191,20 +192,34 @@ func (o *machineClient) startPrefetch(ctx context.Context) (end func()) {
 	}
 }
 
-// knownFiles implements prefetchTarget. It leaves out system and program files, because a program uses few of them, and
+// takeNewFiles implements prefetchTarget. It leaves out system and program files, because a program uses few of them, and
 // these are prefetched from the record of its earlier runs.
-func (o *machineClient) knownFiles() (all []view.Entry) {
+func (o *machineClient) takeNewFiles() (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for dir, f := range o.listings {
-		for i := range f.Entries {
-			if e := &f.Entries[i]; !f.inSystemOrProgramDir && e.Type() == tree.TypeFile && !e.Withheld {
+	dirs := maps.Keys(o.dirsWithNewFiles)
+	if o.dirsWithNewFiles == nil {
+		dirs = maps.Keys(o.listings)
+	}
+	o.dirsWithNewFiles = make(map[string]bool)
+	for dir := range dirs {
+		f := o.listings[dir]
+		for i := 0; i < len(f.Entries) && !f.inSystemOrProgramDir; i++ {
+			if e := &f.Entries[i]; e.Type() == tree.TypeFile && !e.Withheld {
 				all = append(all, wire.VersionedEntry(path.Join(dir, e.Name), e))
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b view.Entry) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(all, comparePaths)
 	return all
+}
+
+// setListingLocked caches a listing that may have new files for the prefetcher. The caller holds mu.
+func (o *machineClient) setListingLocked(dir string, f cachedListing) {
+	o.listings[dir] = f
+	if o.dirsWithNewFiles != nil {
+		o.dirsWithNewFiles[dir] = true
+	}
 }
 
 // missingFile implements prefetchTarget.
