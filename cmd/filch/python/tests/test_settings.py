@@ -79,6 +79,21 @@ class Programs(unittest.TestCase):
         """, plugin="factor = 1\ndef scale(x): return factor * x")
         self.assertEqual(output, (["6"], []))
 
+    def test_a_library_outside_site_packages_is_no_part_of_the_program(self) -> None:
+        output = self.run_script("""
+            os.makedirs("target/library-1.dist-info")
+            for name in ("library.py", "own.py"):
+                with open("target/" + name, "w") as file:
+                    file.write("x = 1")
+            with open("target/library-1.dist-info/RECORD", "w") as file:
+                file.write("library.py,,")
+            sys.path.append(os.path.abspath("target"))
+            import library, own
+            from filch._state._references import is_in_project
+            print(is_in_project(library), is_in_project(own))
+        """)
+        self.assertEqual(output, (["False", "True"], []))
+
     def test_each_call_gets_the_current_settings_but_no_device(self) -> None:
         output = self.run_script("""
             import jax

@@ -6,6 +6,7 @@ import builtins
 import contextlib
 import functools
 import gc
+import glob
 import itertools
 import os
 import site
@@ -55,7 +56,25 @@ def is_in_project(module: object) -> bool:
     if not isinstance(path, str) or not path.endswith(".py") or path.startswith(installed_directories()):
         return False
     # Nix and environment modules put installed libraries into PYTHONPATH.
-    return not any(part in path for part in ("/site-packages/", "/dist-packages/", "/cloudpickle/"))
+    is_library = any(part in path for part in ("/site-packages/", "/dist-packages/", "/cloudpickle/"))
+    return not is_library and not _was_installed(path)
+
+
+@functools.lru_cache(maxsize=None)
+def _was_installed(path: str) -> bool:
+    """Report whether an installer has put a file into a directory of sys.path, as "pip install --target" does."""
+    directories = (os.path.join(os.path.abspath(entry), "") for entry in sys.path if isinstance(entry, str))
+    return any(path.startswith(each) and path[len(each):] in _recorded_files(each) for each in directories)
+
+
+@functools.lru_cache(maxsize=None)
+def _recorded_files(directory: str) -> frozenset[str]:
+    """Return the relative paths of the files that the distributions in a directory consist of."""
+    paths: list[str] = []
+    for record in glob.glob(os.path.join(glob.escape(directory), "*.dist-info", "RECORD")):
+        with contextlib.suppress(OSError), open(record, encoding="utf-8", errors="replace") as lines:
+            paths.extend(line.partition(",")[0] for line in lines)
+    return frozenset(paths)
 
 
 def is_importable(name: str) -> bool:
