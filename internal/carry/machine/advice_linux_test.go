@@ -55,7 +55,7 @@ func TestANamedVirtualEnvironmentIsInstalled(t *testing.T) {
 	p.expect(want)
 
 	stored := Project{Dir: filepath.Join(p.home, "p"), Env: []string{"HOME=" + p.home}, Args: args}
-	show, err := stored.Named()
+	show, err := stored.Named(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -88,8 +89,8 @@ func CheckWithoutView(show []string) error {
 
 // Named returns Show, plus the paths in Args that members could not otherwise read and change. Use the result as Show
 // to reopen the Project when Args is no longer available.
-func (p *Project) Named() ([]string, error) {
-	s, err := p.scope()
+func (p *Project) Named(ctx context.Context) ([]string, error) {
+	s, err := p.cachedScope(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -104,8 +105,8 @@ func (p *Project) Named() ([]string, error) {
 
 // Fingerprint returns a text that is equal for two Projects only if they have the same access rules. It ignores Args; see
 // Named.
-func (p *Project) Fingerprint() (string, error) {
-	s, err := p.scope()
+func (p *Project) Fingerprint(ctx context.Context) (string, error) {
+	s, err := p.cachedScope(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -110,7 +110,7 @@ func TestANamedSecretTravelsWithASubmittedJob(t *testing.T) {
 		}
 	}
 	p := Project{Dir: dir, Env: []string{"HOME=/nowhere"}, Args: []string{"cat .env in"}}
-	if named, err := p.Named(); err != nil || len(named) != 1 || filepath.Base(named[0]) != ".env" {
+	if named, err := p.Named(t.Context()); err != nil || len(named) != 1 || filepath.Base(named[0]) != ".env" {
 		t.Errorf("%q, %v", named, err)
 	}
 }
@@ -120,7 +120,7 @@ func TestAURLNamesNoPath(t *testing.T) {
 	p := build(t, Project{}, "data/x=1")
 	project := Project{Dir: filepath.Join(p.home, "p"), Env: []string{"HOME=" + p.home}}
 	project.Args = []string{"dask worker tls://10.9.0.1:8786 --in=file://" + p.home + "/data/x", "s3://bucket/key"}
-	if named, err := project.Named(); err != nil || !slices.Equal(named, []string{p.home + "/data/x"}) {
+	if named, err := project.Named(t.Context()); err != nil || !slices.Equal(named, []string{p.home + "/data/x"}) {
 		t.Errorf("the command line names %q: %v", named, err)
 	}
 }

@@ -161,7 +161,7 @@ func TestEnvironmentsAreFoundWithoutActivation(t *testing.T) {
 				"bin/uv=", "bin/poetry=", "bin/tool=#!~/tools/venv/bin/python", "bin/conda=#!~/forge/bin/python", "forge/conda-meta/history=",
 				".conda/environments.txt=~/elsewhere/far\n", "other/pyvenv.cfg=")
 			job := p.complete(Project{Env: []string{"PATH=~/bin"}, Args: []string{line}})
-			show, err := job.Named()
+			show, err := job.Named(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -25,7 +25,7 @@ func TestReadOnlyPaths(t *testing.T) {
 		Dir: project, Env: []string{"HOME=" + home, "PYTHONPATH=" + filepath.Join(project, "input/lib")}, Args: []string{"fit", at("data/a.csv"), at("store")},
 		Show: []string{ReadOnly("~/data"), at("data/cache"), ReadOnly("~/work"), ReadOnly("input"), ReadOnly("~/.Renviron"), ReadOnly("~/store/raw")},
 	}
-	if p.Show, err = p.Named(); err != nil {
+	if p.Show, err = p.Named(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	scope, err := p.scope()

@@ -2,6 +2,7 @@ package jobfiles
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -96,19 +97,19 @@ func (f *Files) releaseFolder(c *command.Carry, folder *folder.Folder) {
 }
 
 // ShareNamedPaths adds the paths that the commands name to c.Show, for a job in machine mode.
-func (f *Files) ShareNamedPaths(c *command.Carry, all []control.Command) (err error) {
+func (f *Files) ShareNamedPaths(ctx context.Context, c *command.Carry, all []control.Command) (err error) {
 	p := machine.Project{Dir: c.Root, Env: c.Env, Show: c.Show, DataDirs: []string{f.dataDir}}
 	for _, one := range all {
 		p.Args = append(append(p.Args, one.Argv...), one.Line)
 	}
-	c.Show, err = p.Named()
+	c.Show, err = p.Named(ctx)
 	return err
 }
 
 // FolderID returns the ID under which peers cache the files of a job. Jobs with the same ID share views and sandboxes, so
 // it covers the submitter and the rules for what a command may read. A job with a snapshot has files of its own, and
 // uses its key, which must be set.
-func (f *Files) FolderID(h *command.Header) (id wire.Key) {
+func (f *Files) FolderID(ctx context.Context, h *command.Header) (id wire.Key) {
 	c := h.Carry
 	if c.Away != nil || h.By == "" {
 		return c.Key
@@ -117,7 +118,7 @@ func (f *Files) FolderID(h *command.Header) (id wire.Key) {
 	if len(c.Env) > 0 {
 		project := machine.Project{Dir: filepath.Join(c.Root, c.Dir), Env: c.Env, Show: c.Show}
 		var err error
-		if rules, err = project.Fingerprint(); err != nil {
+		if rules, err = project.Fingerprint(ctx); err != nil {
 			return c.Key // Open reports the error
 		}
 	}

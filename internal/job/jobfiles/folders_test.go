@@ -12,13 +12,14 @@ import (
 )
 
 func TestOnlyJobsWithEqualRightsShareAFolderID(t *testing.T) {
+	ctx := machine.WithScopeCache(t.Context())
 	f := New(Config{Log: slog.New(slog.DiscardHandler), Table: home.New(nil)})
 	dir, other := t.TempDir(), t.TempDir()
 	idWith := func(change func(*command.Header)) wire.Key {
 		h := &command.Header{By: "ann:1000", Carry: &command.Carry{Root: dir, Env: []string{"SEED=" + rand.Text()}}}
 		rand.Read(h.Carry.Key[:])
 		change(h)
-		return f.FolderID(h)
+		return f.FolderID(ctx, h)
 	}
 	usual := idWith(func(*command.Header) {})
 	if idWith(func(*command.Header) {}) != usual {

@@ -49,7 +49,7 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 	if err != nil {
 		return j, err
 	}
-	h, err := l.shareFiles(all)
+	h, err := l.shareFiles(ctx, all)
 	if err != nil {
 		return j, apierr.From(err)
 	}
@@ -79,7 +79,7 @@ func (l *RemoteJobs) send(ctx context.Context, home string, all []control.Submis
 
 // shareFiles makes the files of the jobs available to other members, and restricts the jobs to machines with this
 // operating system and architecture. The caller must close the files with Files.Close.
-func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, error) {
+func (l *RemoteJobs) shareFiles(ctx context.Context, all []control.Submission) (*command.Header, error) {
 	dir := all[0].Dir
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real // symbolic links in the path are not part of the snapshot
@@ -98,7 +98,7 @@ func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, erro
 		commands, h.Carry.Show = append(commands, s.Commands...), append(h.Carry.Show, s.Show...)
 	}
 	h.Carry.Env, h.MinRlimits = all[0].Env, jobspec.MinRlimits(all[0].MinLimits)
-	if err := l.files.ShareNamedPaths(h.Carry, commands); err != nil {
+	if err := l.files.ShareNamedPaths(ctx, h.Carry, commands); err != nil {
 		return nil, fmt.Errorf("carry: %w", err)
 	}
 	rand.Read(h.Carry.Key[:]) // never fails

@@ -93,7 +93,7 @@ func (s *Submitter) compileAndStart(ctx context.Context, job *pendingJob) (*home
 		return nil, err
 	}
 	if job.plan.Mode == jobspec.Machine {
-		if err := s.Files.ShareNamedPaths(job.plan.Header.Carry, spec.Commands); err != nil {
+		if err := s.Files.ShareNamedPaths(ctx, job.plan.Header.Carry, spec.Commands); err != nil {
 			return nil, fmt.Errorf("carry: %w", err)
 		}
 	}
@@ -183,7 +183,7 @@ func (s *Submitter) startWithFiles(ctx context.Context, job *pendingJob) (j *hom
 		}
 	}
 	rand.Read(files.Key[:]) // never fails
-	files.Folder = s.Files.FolderID(header)
+	files.Folder = s.Files.FolderID(ctx, header)
 	if err := s.Files.Open(files, time.Now()); err != nil {
 		return nil, fmt.Errorf("carry: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/internal/base/cause"
 	"github.com/filchsched/filch/internal/base/plural"
+	"github.com/filchsched/filch/internal/carry/machine"
 	"github.com/filchsched/filch/internal/carry/sandbox"
 	"github.com/filchsched/filch/internal/command/proc"
 	"github.com/filchsched/filch/internal/control"
@@ -47,6 +48,7 @@ func (a *Backend) submitAll(ctx context.Context, all []control.Submission, away 
 	if err := a.CheckReady(); err != nil {
 		return nil, err
 	}
+	ctx = machine.WithScopeCache(ctx)
 	if err := a.parts.Table.CheckRoom(len(all)); err != nil {
 		return nil, apierr.From(err)
 	}
