@@ -102,7 +102,14 @@ func TestAJobMovesOnlyToASuitableNode(t *testing.T) {
 	}
 	nodes[0].killed()
 	nodes[1].untilPrints(t, fmt.Sprintf("no node is suitable (n1: it does not share the directory %s; n2: it is cordoned)", dir), "jobs")
-	nodes[1].untilPrints(t, "its commands may run only on that node", "jobs", local)
+	// A submission waits only for a majority, so one of the two replicas of the latest job may be incomplete.
+	var reason string
+	steady.Until(t, "a node with a replica says why the local job stays", func() bool {
+		return slices.ContainsFunc(nodes[1:], func(p *upProcess) bool {
+			_, reason, _ = p.jobVerb(t, "jobs", local)
+			return strings.Contains(reason, "its commands may run only on that node")
+		})
+	}, &reason)
 	if _, errs, _ := nodes[1].jobVerb(t, "jobs", "n0/pinned"); !strings.Contains(errs, "the job cannot leave its unreachable home node") {
 		t.Fatalf("the job's name gives no reason: %s", errs)
 	}
