@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"path"
@@ -46,6 +47,7 @@ type homeArbiter struct {
 	place        *Place
 	wholeMachine bool
 	clockOffset  int64
+	claimTimeout time.Duration // how long the command waits for an answer about directories
 
 	mu                       sync.Mutex
 	reservations, examinings queryBudget
@@ -56,6 +58,7 @@ type homeArbiter struct {
 // calls done when the command has ended.
 func (s *Sandboxes) withArbiter(ctx context.Context, at *Place, client *homeclient.Client, wholeMachine bool) (_ context.Context, done func()) {
 	a := &homeArbiter{home: s.connect(at), place: at, wholeMachine: wholeMachine, clockOffset: client.ClockOffset()}
+	a.claimTimeout = cmp.Or(s.claimTimeout, finalQueryTimeout)
 	ctx = context.WithValue(ctx, claimantKey{}, a.Claimant())
 	return view.WithArbiter(ctx, a), func() { a.home.Close() }
 }
@@ -117,7 +120,7 @@ func (a *homeArbiter) askWithin(ctx context.Context, budget *queryBudget, query 
 		return view.Verdict{}
 	}
 	began := time.Now()
-	reply, err := a.ask(ctx, query, finalQueryTimeout)
+	reply, err := a.ask(ctx, query, a.claimTimeout)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	budget.waited += time.Since(began)
@@ -134,7 +137,7 @@ func (a *homeArbiter) Renew(ctx context.Context, held []string, claims *view.Cla
 	for _, dir := range held {
 		query.Reads = append(query.Reads, a.wirePath(dir))
 	}
-	reply, err := a.ask(ctx, query, finalQueryTimeout)
+	reply, err := a.ask(ctx, query, a.claimTimeout)
 	if err != nil || len(reply.Paths) == 0 {
 		return nil
 	}

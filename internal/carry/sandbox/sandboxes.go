@@ -63,9 +63,10 @@ type Sandboxes struct {
 	// Shelf keeps the large values of commands with a channel, which need it. Close closes it.
 	Shelf *depot.Shelf
 
-	cpuFeatures string       // replaces native.Features in tests
-	fakeNetwork networkWatch // replaces the watches of connections in tests
-	connections connections.Monitor
+	cpuFeatures  string        // replaces native.Features in tests
+	claimTimeout time.Duration // replaces finalQueryTimeout for claims in tests
+	fakeNetwork  networkWatch  // replaces the watches of connections in tests
+	connections  connections.Monitor
 
 	mu            sync.Mutex
 	dir           string

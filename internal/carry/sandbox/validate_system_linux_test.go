@@ -46,6 +46,7 @@ func inModes(t *testing.T, files map[string]string, modes []string, test func(h 
 		t.Run(mode, func(t *testing.T) {
 			h := &checking{seeing: newSeeing(t, t.TempDir(), files), t: t}
 			h.at, h.Plain = Place{Home: "home", Path: h.dir, Checks: true}, mode == inAdvance
+			h.claimTimeout = time.Minute // a busy disk must not make a reservation look unanswered
 			if mode == machineMode {
 				h.at.Env = os.Environ()
 			}
