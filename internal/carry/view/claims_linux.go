@@ -3,6 +3,7 @@
 package view
 
 import (
+	"context"
 	"io/fs"
 	"os"
 	"path"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -65,16 +67,23 @@ func claimSyscallOf(n *seccompNotification) *claimSyscall {
 
 // A claimTracker holds what a command has learnt from its Arbiter.
 type claimTracker struct {
-	arbiter Arbiter // nil if there is none; set before the command starts
+	arbiter Arbiter // nil if there is none; set by connect before the command starts
+	// turn holds a token during a reservation or a renewal. A renewal ends the reservations that it does not name, so it
+	// must not overlap a new one.
+	turn chan struct{}
 
 	exclusiveFiles []string // the files that the command has created with O_EXCL; only the seccomp server writes it
 
 	mu        sync.Mutex
-	held      []string               // the reserved directories
+	held      map[string]time.Time   // when each of the command's reservations began
 	takenDirs map[string]fs.FileMode // the directories of others that the command is shown, with their permissions
 	examined  map[string]bool        // the names about which the Arbiter was asked
 	missed    map[string]bool        // see Claims.Missed
 	attempts  map[string]*attempts   // see lockwaits_linux.go
+}
+
+func (t *claimTracker) connect(arbiter Arbiter) {
+	t.arbiter, t.turn, t.held = arbiter, make(chan struct{}, 1), make(map[string]time.Time)
 }
 
 // handleClaim is called before a thread of the command makes one of claimSyscalls.
@@ -132,9 +141,7 @@ func (r *runningCommand) reserve(n *seccompNotification, dir string, requested f
 	if t.arbiter == nil {
 		return
 	}
-	verdict := t.arbiter.Reserve(r.ctx, dir, requested&^umaskOf(n.thread))
-	t.noteVerdict(dir, verdict)
-	if !verdict.IsTaken {
+	if !t.reserve(r.ctx, dir, requested&^umaskOf(n.thread)).IsTaken {
 		return
 	}
 	root, err := openRootOf(n)
@@ -150,6 +157,15 @@ func (r *runningCommand) reserve(n *seccompNotification, dir string, requested f
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.takenDirs, dir) // the overlay does not show the directory, so the thread creates its own
+}
+
+// reserve asks the Arbiter for a directory, and records its verdict.
+func (t *claimTracker) reserve(ctx context.Context, dir string, perm fs.FileMode) Verdict {
+	t.turn <- struct{}{}
+	defer func() { <-t.turn }()
+	verdict := t.arbiter.Reserve(ctx, dir, perm)
+	t.noteVerdict(dir, verdict)
+	return verdict
 }
 
 // examine asks the Arbiter whether another process has taken a name that the command lacks. It asks only once for each
@@ -171,7 +187,8 @@ func (r *runningCommand) examine(name string) (isTaken bool) {
 func (t *claimTracker) hasReserved(dir string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Contains(t.held, dir)
+	_, isHeld := t.held[dir]
+	return isHeld
 }
 
 func (t *claimTracker) noteVerdict(dir string, verdict Verdict) {
@@ -183,7 +200,7 @@ func (t *claimTracker) noteVerdict(dir string, verdict Verdict) {
 	t.examined[dir] = true
 	switch {
 	case verdict.IsReserved:
-		t.held = append(t.held, dir)
+		t.held[dir] = time.Now()
 	case verdict.IsTaken && t.takenDirs == nil:
 		t.takenDirs = map[string]fs.FileMode{dir: verdict.Perm}
 	case verdict.IsTaken:

@@ -114,14 +114,15 @@ func (r *runningCommand) missedNames() (all []string) {
 }
 
 // heldDirs returns the reserved directories that the command still has, and whether it has removed any since the last
-// call. A command that has released a lock must not keep others from taking it.
-func (r *runningCommand) heldDirs() (held []string, hasReleased bool) {
+// call. A command that has released a lock must not keep others from taking it. A directory is reserved before its mkdir
+// proceeds, so it counts as removed only if its reservation is at least as old as grace.
+func (r *runningCommand) heldDirs(grace time.Duration) (held []string, hasReleased bool) {
 	t := &r.creations.claims
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	before := len(t.held)
-	t.held = slices.DeleteFunc(t.held, func(dir string) bool { return !r.hasTouched(dir) })
-	return slices.Clone(t.held), len(t.held) < before
+	maps.DeleteFunc(t.held, func(dir string, since time.Time) bool { return time.Since(since) >= grace && !r.hasTouched(dir) })
+	return slices.Collect(maps.Keys(t.held)), len(t.held) < before
 }
 
 // watchClaims connects a command that is about to start to the Arbiter of its context. The returned function sets
@@ -135,12 +136,12 @@ func (v *View) watchClaims(one *runningCommand, handlers *seccompHandlers) (end 
 	if !ok {
 		return func(*Result) {}
 	}
-	one.creations.claims.arbiter = arbiter
+	one.creations.claims.connect(arbiter)
 	one.holds.holder, one.holds.byPath, one.holds.unavailable = arbiter, make(map[string]*heldLock), make(map[string]bool)
 	one.holds.recheck = func(ctx context.Context) error { return v.recheck(ctx, one.moment, one.mayStayOutdatedUnderLock) }
 	ctx, cancel := context.WithCancel(one.ctx)
 	var renewing sync.WaitGroup
-	renewing.Go(func() { one.renewClaims(ctx, arbiter) })
+	renewing.Go(func() { one.keepRenewingClaims(ctx) })
 	return func(res *Result) {
 		cancel()
 		renewing.Wait()
@@ -149,7 +150,7 @@ func (v *View) watchClaims(one *runningCommand, handlers *seccompHandlers) (end 
 		if res.State == task.Failed {
 			res.Claims.Awaited = one.awaitedNames(func(attempts) bool { return true })
 		}
-		held, hasReleased := one.heldDirs()
+		held, hasReleased := one.heldDirs(0)
 		if res.State != task.Done || len(res.Needs) > 0 { // the attempt may be discarded
 			held, hasReleased = nil, hasReleased || len(held) > 0
 		}
@@ -159,25 +160,34 @@ func (v *View) watchClaims(one *runningCommand, handlers *seccompHandlers) (end 
 	}
 }
 
-// renewClaims renews the command's reservations until ctx ends. It aborts the command if it waits in vain.
-func (r *runningCommand) renewClaims(ctx context.Context, arbiter Arbiter) {
+// keepRenewingClaims renews the command's reservations until ctx ends. It aborts the command if it waits in vain.
+func (r *runningCommand) keepRenewingClaims(ctx context.Context) {
 	tick := time.NewTicker(RenewalInterval)
 	defer tick.Stop()
-	isWaiting := func(a attempts) bool { return a.count >= minAttempts && time.Since(a.last) < RenewalInterval }
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		held, hasReleased := r.heldDirs()
-		claims := Claims{Missed: r.missedNames(), Awaited: r.awaitedNames(isWaiting)}
-		if !hasReleased && len(held)+len(claims.Missed)+len(claims.Awaited) == 0 {
-			continue
-		}
-		if need := arbiter.Renew(ctx, held, &claims); need != nil && ctx.Err() == nil {
+		if need := r.renewClaims(ctx); need != nil && ctx.Err() == nil {
 			r.abort(need.Path, need.Why)
 			return
 		}
 	}
+}
+
+// renewClaims calls Arbiter.Renew if the command has claims, or has had some since the last call.
+func (r *runningCommand) renewClaims(ctx context.Context) *Need {
+	isWaiting := func(a attempts) bool { return a.count >= minAttempts && time.Since(a.last) < RenewalInterval }
+	claims := Claims{Missed: r.missedNames(), Awaited: r.awaitedNames(isWaiting)}
+
+	t := &r.creations.claims
+	t.turn <- struct{}{}
+	defer func() { <-t.turn }()
+	held, hasReleased := r.heldDirs(RenewalInterval)
+	if !hasReleased && len(held)+len(claims.Missed)+len(claims.Awaited) == 0 {
+		return nil
+	}
+	return t.arbiter.Renew(ctx, held, &claims)
 }
