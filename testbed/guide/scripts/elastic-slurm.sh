@@ -20,6 +20,7 @@ NodeName=localhost CPUs=8
 PartitionName=all Nodes=ALL Default=YES
 END
 slurmctld -D -i >slurmctld.log 2>&1 &
+controller=$!
 slurmd -D -N localhost >slurmd.log 2>&1 &
 await 'sinfo -h -t idle -o %n | grep localhost'
 save '#!/bin/sh' filch-node.sh
@@ -33,3 +34,4 @@ await 'test -z "$(squeue -h)"'
 test "$(scontrol show job | grep -c JobState=COMPLETED)" = 2
 filch leave
 scontrol shutdown
+wait "$controller" # it saves its state in the directory that the test removes next
