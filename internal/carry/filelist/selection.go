@@ -36,6 +36,7 @@ type Selection struct {
 	mu        sync.RWMutex
 	OnlyNamed bool // files in WorkDir are included only if a pattern names them
 	rules     []patternRule
+	index     ruleIndex
 	names     map[string]*namedPath // literal paths, which take precedence over rules
 	homePaths map[string]string     // for names with a stripped prefix: the home path by sandbox path
 	groups    *rootGroups           // the cached result of groupedRoots, or nil
@@ -65,7 +66,7 @@ func (w *Selection) Add(patterns []string) error {
 	}
 	for i, text := range patterns {
 		if text == Nothing {
-			w.OnlyNamed, w.rules = true, nil
+			w.OnlyNamed, w.rules, w.index = true, nil, ruleIndex{}
 			continue
 		}
 		r, err := w.ParseRule(text)
@@ -74,6 +75,7 @@ func (w *Selection) Add(patterns []string) error {
 		}
 		w.OnlyNamed = w.OnlyNamed || !r.Negated && !r.namesSecret && !r.IsOutside && r.NumStrippedParts == 0
 		if !r.isLiteral || i < last {
+			w.index.add(len(w.rules), &r)
 			w.rules = append(w.rules, r)
 			continue
 		}
@@ -237,7 +239,7 @@ func (w *Selection) match(at string) (v verdict) {
 		v.isSelected, v.moved = !r.Negated, r.NumStrippedParts
 		v.isNamed = v.isSelected && (v.isNamed || r.namesSecret)
 	}
-	for i := range w.rules {
+	for _, i := range w.index.candidates(parts) {
 		if matchesPath(w.rules[i].Parts, parts) {
 			judge(&w.rules[i])
 		}
