@@ -250,7 +250,7 @@ func (v *clusterState) headline() []string {
 	return []string{v.summaryLine()}
 }
 
-// summaryLine returns a line that counts nodes, cores and tasks. The total number of cores includes lost nodes.
+// summaryLine returns a line that counts nodes, cores and tasks. Only the cores of nodes that are up count.
 func (v *clusterState) summaryLine() string {
 	var alive, left, cores, busy, open, failed int
 	for i := range v.members.value {
@@ -259,8 +259,10 @@ func (v *clusterState) summaryLine() string {
 			left++
 			continue
 		}
-		if cores, busy = cores+m.Cores, busy+busyCores(m); m.State == control.StateAlive {
+		if m.State == control.StateAlive {
 			alive++
+			cores += m.Cores
+			busy += busyCores(m)
 		}
 	}
 	failedOf := make(map[string]int) // failed tasks by job ID

@@ -245,3 +245,11 @@ func TestTopCallsADelayedJobScheduled(t *testing.T) {
 	u.m.cluster.work.value.Nodes[0].Jobs[1].Begins = new(time.Now())
 	u.sees("gzip", "scheduled")
 }
+
+func TestTheCoresOfALostNodeAreNotCounted(t *testing.T) {
+	var v clusterState
+	v.members.value = []control.Member{{State: control.StateAlive, Cores: 2, FreeCores: new(1)}, {State: control.StateFailed, Cores: 4}}
+	if line := v.summaryLine(); !strings.Contains(line, "1 of 2 cores busy") {
+		t.Errorf("the summary is %q", line)
+	}
+}
