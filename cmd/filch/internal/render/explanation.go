@@ -28,7 +28,7 @@ func (p Page) StealTable(s control.Steals) string {
 	var order []string
 	for _, x := range s.Steals {
 		rows = append(rows, []Cell{
-			TextCell(x.Level), NodeCell(x.Thief), NodeCell(x.Victim), NodeCell(stealHomeName(x)), TextCell(x.Job), TextCell(Clip(x.Runs)),
+			TextCell(x.Level), NodeCell(x.Thief), NodeCell(x.Victim), NodeCell(stealHomeName(x)), TextCell(x.Job), commandCell(x.Runs),
 			CountCell(int(x.Tasks)), FailedCell(int(x.Failed)), {Text: formatSeconds(x.Seconds)},
 		})
 		if _, there := byLevel[x.Level]; !there {

@@ -70,7 +70,7 @@ func (p Page) HistoryTable(all control.Histories, members []control.Member, now 
 			rows = append(rows, []Cell{
 				NodeCell(h.Node), TextCell(job), TextCell(control.NameOrProgram(s.Name, s.Runs)), {Text: ClockTime(s.firstStart, now)}, {Text: to},
 				CountCell(sum), FailedCell(s.tasksByState[control.TaskFailed]), {Text: dashIfZero(s.tasksByState[control.SpanLost])}, {Text: RoughDuration(s.coreSeconds)},
-				TextCell(s.User), TextCell(s.Tenant), TextCell(Clip(s.Runs)),
+				TextCell(s.User), TextCell(s.Tenant), commandCell(s.Runs),
 			})
 		}
 	}

@@ -155,7 +155,7 @@ func TaskColumns(d *control.JobDetail) []Column {
 	if d.MemoryBytes > 0 {
 		all = append(all, Column{Head: "MEMORY", DropOrder: 1})
 	}
-	return append(all, Column{Head: "COMMAND", Shorten: CutEnd}, Column{Head: "REASON", Shorten: CutEnd, OmitIfEmpty: true})
+	return append(all, Column{Head: "COMMAND", Shorten: CutMiddle}, Column{Head: "REASON", Shorten: CutEnd, OmitIfEmpty: true})
 }
 
 // TaskCells returns the row of one task. job is the reference to the task's job that the row shows.
@@ -180,8 +180,10 @@ func TaskCells(d *control.JobDetail, t *control.Task, job string) []Cell {
 	if d.MemoryBytes > 0 {
 		row = append(row, Cell{formatMemoryUse(t.PeakBytes, d.MemoryBytes), float64(t.PeakBytes)})
 	}
-	return append(row, TextCell(Clip(t.Runs)), Cell{Text: Sanitize(Clip(reason))})
+	return append(row, commandCell(t.Runs), Cell{Text: Sanitize(reason)})
 }
+
+func commandCell(command string) Cell { return TextCell(OneLine(command)) }
 
 // coresCell returns the cores that a task has used on average, beside the job's request.
 func coresCell(t *control.Task, request string) Cell {
@@ -209,7 +211,7 @@ func (p Page) RunTable(runs []control.Run) string {
 		}
 		rows = append(rows, []Cell{
 			TextCell(r.ID[:min(len(r.ID), shortRunIDLength)]), TextCell(r.Name), StateCell(state), AgeCell(r.Started, time.Now()), {Text: formatElapsed(r.Started, r.Ended)},
-			TextCell(r.User), TextCell(r.Tenant), TextCell(Clip(r.Runs)),
+			TextCell(r.User), TextCell(r.Tenant), commandCell(r.Runs),
 		})
 	}
 	return p.Table([]Column{{Head: "RUN"}, nameColumn, {Head: "STATE"}, {Head: "AGE"}, {Head: "TIME"}, userColumn, tenantColumn, {Head: "RUNS", Shorten: CutEnd}}, rows)
@@ -251,7 +253,7 @@ func (p Page) ClusterJobTable(all control.AllWork) string {
 	for _, j := range OpenJobs(all) {
 		rows = append(rows, []Cell{
 			NodeCell(j.Home), TextCell(cmp.Or(j.Run[:min(len(j.Run), shortRunIDLength)], ShortJob(j.ID))), TextCell(JobName(&j.Job)), StateCell(p.shownState(&j.Job)), CountCell(j.Tasks),
-			CountCell(OpenTasks(&j.Job)), FailedCell(j.Failed), AgeCell(j.Submitted, time.Now()), TimeLeftCell(&j.Job), TextCell(j.User), TextCell(j.Tenant), TextCell(Clip(j.Runs)),
+			CountCell(OpenTasks(&j.Job)), FailedCell(j.Failed), AgeCell(j.Submitted, time.Now()), TimeLeftCell(&j.Job), TextCell(j.User), TextCell(j.Tenant), commandCell(j.Runs),
 		})
 	}
 	text := p.Table([]Column{

@@ -28,8 +28,8 @@ type Shortening int
 // The ways in which a cell can be shortened.
 const (
 	noShortening Shortening = iota // for numbers and states
-	CutMiddle                      // for names, which often differ only at the end
-	CutEnd                         // for commands and reasons
+	CutMiddle                      // for names and the commands of tasks, which often differ only at the end
+	CutEnd                         // for the commands of jobs, and for reasons
 )
 
 // A Cell is the text of a table cell, which may contain colours, and its rank. Sorting puts the highest rank first,
@@ -58,6 +58,7 @@ const (
 	columnGap          = 2
 	PreferredNameWidth = 14 // optional columns are dropped before names are cut below this width
 	MinNameWidth       = 4  // if a table still does not fit at this width, its lines are truncated
+	maxPaddedWidth     = 80 // without a terminal, a longer cell shifts the rest of its row instead of widening all rows
 )
 
 // ShortenMiddle replaces the middle of s with an ellipsis if s is wider than width.
@@ -166,7 +167,7 @@ func appendRow(line []byte, columns []Column, widths []int, row []Cell) []byte {
 			text = ansi.Truncate(text, w, "…")
 		}
 		line = append(line, text...)
-		line = append(line, strings.Repeat(" ", w-textWidth(text)+columnGap)...)
+		line = append(line, strings.Repeat(" ", max(0, w-textWidth(text))+columnGap)...)
 	}
 	return bytes.TrimRight(line, " ")
 }
@@ -197,6 +198,12 @@ func (p Page) Table(columns []Column, rows [][]Cell) string {
 		removeColours(rows)
 	}
 	widths := ColumnWidths(columns, rows, p.Width)
+	if p.Width <= 0 {
+		columns = slices.Clone(columns)
+		for i := range columns {
+			columns[i].Shorten, widths[i] = noShortening, min(widths[i], maxPaddedWidth)
+		}
+	}
 	line := appendRow(nil, columns, widths, HeaderCells(columns))
 	var text strings.Builder
 	text.Grow((len(rows) + 1) * (len(line) + columnGap)) // most rows are about as long as the header

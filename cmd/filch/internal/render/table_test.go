@@ -38,6 +38,20 @@ func TestNumbersStayBesideLongNames(t *testing.T) {
 	}
 }
 
+func TestTheInputOfALongCommandIsShown(t *testing.T) {
+	long := "test -e " + strings.Repeat("directory/", 100) + "alpha.csv"
+	d := &control.JobDetail{Page: []control.Task{{Runs: long, Reason: "why"}, {Index: 1, Runs: "true", Reason: "why"}}}
+	rows := strings.Split(Page{}.TaskTable(d, "1.1"), "\n")
+	if !strings.Contains(rows[2], long+"  why") || len(rows[3]) > 2*maxPaddedWidth {
+		t.Errorf("a pipe gets a shortened command, or rows as wide as the longest: %q", rows)
+	}
+	for _, text := range []string{Page{Width: 100}.TaskTable(d, "1.1"), Clip(long)} {
+		if !strings.Contains(text, "test -e") || !strings.Contains(text, "alpha.csv") || strings.Contains(text, long) {
+			t.Errorf("the command is not shortened in the middle:\n%s", text)
+		}
+	}
+}
+
 func TestAmountsAndTimesAreShort(t *testing.T) {
 	for _, c := range [][2]string{
 		{formatBytes(0), "0.0K"}, {formatBytes(310 << 20), "310M"}, {formatBytes(1023 << 20), "1.0G"}, {formatBytes(1<<63 - 1), "8.0E"},

@@ -69,11 +69,11 @@ func formatMebibytes(n int64) string { return fmt.Sprintf("%dM", (n+(1<<20)-1)>>
 // ShortJob returns the short form of a job's ID, which is valid on the job's home node.
 func ShortJob(id string) string { return id[strings.LastIndexByte(id, '/')+1:] }
 
-// Clip shortens a long text so that it does not break a table.
+// Clip shortens a long text for a message. It keeps the end too, where a command has its input.
 func Clip(s string) string {
-	const maxRunes = 60
-	if r := []rune(s); len(r) > maxRunes {
-		s = string(r[:maxRunes]) + "…"
+	const headRunes, tailRunes = 36, 24
+	if r := []rune(s); len(r) > headRunes+tailRunes {
+		s = string(r[:headRunes]) + "…" + string(r[len(r)-tailRunes:])
 	}
 	return OneLine(s)
 }
