@@ -195,6 +195,59 @@ func TestThePageShowsBothOutputsAsATerminalWould(t *testing.T) {
 	b.shows(t, ".ended th .mid > :last-child", "👩‍🔬👩‍🔬ab") // the name is not split inside an emoji
 }
 
+func TestThePageNamesTheCauseOfAFailureBesideItsLastLine(t *testing.T) {
+	node := startCluster(t, 1)[0]
+	b := browse(t, node)
+	const script = `printf '\033[31mERROR\033(B\033[m: \033]8;;file:///a\007a\033]8;;\033\\ is |\b/\bgone\n'; until false; do sleep 1; done`
+	job := node.submitted(t, "--anywhere", "--timeout", "3", script)
+	b.shows(t, ".trouble", "stopped after its timeout of 3s; “ERROR: a is gone”")
+	b.openJob(t, job, "/0")
+	b.shows(t, "#out", "outputERROR: a is gone\n")
+}
+
+func TestThePageSaysThatAnEarlierAttemptsOutputIsGone(t *testing.T) {
+	node, dir := startCluster(t, 1)[0], t.TempDir()
+	b := browse(t, node)
+	const notice = "Only the output of its last attempt is kept."
+	const script = "if test -e go; then echo second; until test -e end; do sleep 0.1; done; else echo first; until test -e go; do sleep 0.1; done; false; fi"
+	job := node.submitIn(t, dir, "--retries", "2", script)
+	b.openJob(t, job, "/0")
+	b.shows(t, "#out", "first")
+	b.lacks(t, ".output", notice)
+	create(t, dir, "go")
+	b.shows(t, "#out", "second")
+	b.shows(t, ".output", notice)
+	create(t, dir, "end")
+	node.mustVerb(t, "wait", job)
+	b.press(t, "2")
+	b.shows(t, ".ended", "1 of 1")
+	b.openJob(t, job, "/0")
+	b.shows(t, ".output", notice)
+}
+
+func TestThePageDoesNotCallStoredOutputMissing(t *testing.T) {
+	node := startCluster(t, 1)[0]
+	b := browse(t, node)
+	job := node.submitted(t, "--anywhere", "seq 100000")
+	node.mustVerb(t, "wait", job)
+	b.openJob(t, job, "/0")
+	b.shows(t, "#out", "this page leaves out")
+	b.lacks(t, "#out", "missing")
+}
+
+func TestThePageAndTheTableTellSimilarCommandsApart(t *testing.T) {
+	node := startCluster(t, 1)[0]
+	b := browse(t, node)
+	long := strings.Repeat("directory/", 30) + "input.csv"
+	job := node.submitted(t, "--anywhere", "echo {}", ":::", "a  b", long)
+	node.mustPrint(t, "echo "+long, "jobs", job)
+	b.openJob(t, job, "")
+	b.shows(t, taskRows, "input.csv")
+	if shown := b.eval(t, fmt.Sprintf("document.querySelector(%q).innerText", taskRows+" code")); shown != "echo 'a  b'" {
+		t.Errorf("the command is shown as %q", shown)
+	}
+}
+
 func TestThePageKeepsLineBreaksAndJoinedEmoji(t *testing.T) {
 	node := startCluster(t, 1)[0]
 	b := browse(t, node)

@@ -44,6 +44,15 @@ func TestThePageShowsANodeThatHasLeft(t *testing.T) {
 	nodes[0].untilPrints(t, "2 of 2 nodes up, 1 left", "top")
 }
 
+func TestThePageDoesNotCountUnknownStealsAsNone(t *testing.T) {
+	nodes := startCluster(t, 2)
+	b := browse(t, nodes[0])
+	b.shows(t, ".steals", "0 tasks since the nodes started")
+	nodes[0].killed()
+	b.shows(t, ".steals", "The steals of 2 nodes are not known.")
+	b.lacks(t, ".steals", "0 tasks")
+}
+
 func TestThePageListsRacks(t *testing.T) {
 	t.Parallel()
 	b := startBrowser(t)

@@ -2,8 +2,8 @@
 import { cancelTask, command, hint, retryTask } from './act.js'
 import { ask, pause, repaint } from './ask.js'
 import { called, jobPath } from './cluster.js'
-import { allLines, button, h, section } from './dom.js'
-import { plain } from './words.js'
+import { allLines, button, h, note, section } from './dom.js'
+import { count, lastState, plain, withoutEscapes } from './words.js'
 
 const mostShown = 1 << 20 // characters of each stream
 
@@ -20,8 +20,9 @@ export function outputOf(job, task, about) {
   const isOver = job.ended || about?.ended, canRetry = ['failed', 'cancelled'].includes(about?.state)
   return section('output', `Output of task ${task}`, [how && h('span', { class: 'bad' }, plain(how)), about?.state === 'cancelled' && h('span', null, 'cancelled'), h('span', { class: 'soft' }, shown.says),
     h('span', { class: 'acts push', 'data-key': 'acts' }, !isOver && cancelTask(job, task), canRetry && retryTask(job, task), button('Wrap lines', () => { wraps = !wraps; repaint() }, { 'aria-pressed': String(wraps), 'data-key': 'wrap' }),
-      hint('Full output', 'The full output of the task', 'If the output is very long, only its beginning and end are stored.', command('filch', 'logs', `${called(job)}/${task}`)))],
-  about?.runs && h('p', null, allLines(about.runs)), h('div', { id: 'out', 'data-keep': '', 'data-key': `${job.id}/${task}`, class: wraps && 'wrap' }))
+      hint('Full output', 'The full output of the task', 'This page shortens a long output. The command prints all that is stored, and says if a part is missing.', command('filch', 'logs', `${called(job)}/${task}`)))],
+  about?.runs && h('p', null, allLines(about.runs)),
+  (shown.hasRestarted || about?.tries > 1) && note('The task has started more than once. Only the output of its last attempt is kept.'), h('div', { id: 'out', 'data-keep': '', 'data-key': `${job.id}/${task}`, class: wraps && 'wrap' }))
 }
 
 // leave ends what follows an output.
@@ -49,6 +50,8 @@ async function follow(id, task) {
         if (o.again) {
           document.getElementById('out')?.replaceChildren()
           writers = newWriters()
+          me.hasRestarted = true
+          repaint()
         }
         for (const write of writers) write(o)
         hasOutput ||= Boolean(o.stdout || o.stderr)
@@ -72,8 +75,8 @@ async function follow(id, task) {
   }
 }
 
-// lastState is what remains of a line that a command has redrawn after carriage returns, as progress bars do.
-const lastState = line => line.split('\r').findLast(Boolean) || ''
+// markGap rewords the notice in an excerpt, because the bytes that an excerpt lacks are usually still stored.
+const markGap = (text, bytes) => text.replace(`[filch: ${bytes} bytes are missing here]`, `[filch: this page leaves out ${count(bytes)} bytes here]`)
 
 // writer returns a function that shows what is new of one stream in an answer, without the sequences that colour a terminal. It keeps the end in view if it was.
 function writer(stream) {
@@ -84,7 +87,7 @@ function writer(stream) {
     if (!output[stream]) return
     if (!part.isConnected) document.getElementById('out')?.[stream === 'stdout' ? 'prepend' : 'append'](part)
     const text = unfinished + decoder.decode(Uint8Array.from(atob(output[stream]), c => c.charCodeAt(0)), { stream: true })
-    const lines = text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]|\x1b[@-Z\\-_]/g, '').split('\n'), last = lines.pop()
+    const lines = withoutEscapes(markGap(text, output[`${stream}_missing_bytes`])).split('\n'), last = lines.pop()
     const finished = lines.map(line => lastState(line) + '\n').join(''), atEnd = pre.scrollHeight - pre.scrollTop - pre.clientHeight < 30
     if (finished) lastLine.before(finished)
     lastLine.data = lastState(last).slice(-mostShown)

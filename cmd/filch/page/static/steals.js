@@ -73,14 +73,14 @@ export function steals(members) {
   const period = Math.max(0, ...members.map(m => samples.get(m.id)).filter(Boolean).map(all => all.at(-1).at - all[0].at)), unknown = members.filter(m => alive(m) && !samples.has(m.id)).length
   const groupings = tiers.slice(tiers.indexOf(tier) + 1).filter(t => members.some(m => m.labels?.[t.word]))
   return section('steals', 'Who steals from whom', [
-    h('span', { class: 'soft' }, `${many(tasksOf(shown), 'task')} ${total ? 'since the nodes started' : `in the last ${count(period / 1000)} s`}; arrows point to the thief`),
+    samples.size > 0 && h('span', { class: 'soft' }, `${many(tasksOf(shown), 'task')} ${total ? 'since the nodes started' : `in the last ${count(period / 1000)} s`}; arrows point to the thief`),
     h('div', { class: 'legend push' }, members.some(m => rackOf(m) || zoneOf(m)) && levels.map(([level, says]) => h('span', { class: 'near' }, h('i', { class: `key ${level}` }), `${says}: ${count(tasksOf(shown.filter(flow => levelOf(flow) === level)))}`)),
       lately.length > 0 && button('Totals', () => { wantsTotals = !wantsTotals; repaint() }, { 'aria-pressed': String(wantsTotals) }))],
   arrows.length > 0 && picture(arrows.slice(0, mostArrows), tier, places.length, width),
   h('div', { class: 'places' }, places.map(([, all], i) => place(all, tier, 100 / places.length, tasksOf(arrows.filter(a => a.to === i)), tasksOf(arrows.filter(a => a.from === i))))),
   groupings.map(grouping => braces(places.map(([, all]) => all[0]), grouping)),
   everyPlace.length > room && note(`${many(everyPlace.length - room, `more ${tier.word}`)} and their steals are not shown: use the filter to find them.`),
-  unknown > 0 && samples.size > 0 && note(`The steals of ${many(unknown, 'node')} are not known.`))
+  unknown > 0 && samples.size + cluster.activity.size > 0 && note(`The steals of ${many(unknown, 'node')} are not known.`))
 }
 
 // braces groups the places, each given by one of its nodes, by a higher tier.

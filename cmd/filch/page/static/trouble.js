@@ -3,7 +3,7 @@ import { steerNode } from './act.js'
 import { feed } from './ask.js'
 import { alive, be, cluster, failedJobs, isScheduled, jobPath, unrepaired } from './cluster.js'
 import { h, link, name, table } from './dom.js'
-import { ago, count, grouped, listed, many, plain, since, size, span, sum, when } from './words.js'
+import { ago, count, grouped, lastState, listed, many, plain, since, size, span, sum, when, withoutEscapes } from './words.js'
 
 const mostRows = 14 // fit below the band and the headline in a window of 1280 by 720
 const longWait = 600 // seconds after which a job that has not begun is worth a row
@@ -42,7 +42,7 @@ function lastWords(j, task) {
   const output = feed(`words ${j.id}`, `${jobPath(j.id)}/output?task=${task.index}`, { every: Infinity }).value
   if (!output) return ''
   const text = new TextDecoder().decode(Uint8Array.from(atob(output.stderr || output.stdout || '').slice(-2000), c => c.charCodeAt(0)))
-  const line = [...text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]/g, '').trim().split(/[\r\n]/).at(-1).trim().replace(/\s+/g, ' ')]
+  const line = [...lastState(withoutEscapes(text).trim().split('\n').at(-1)).trim().replace(/\s+/g, ' ')]
   return line.length ? `“${line.slice(0, 80).join('')}${line.length > 80 ? '…' : ''}”` : ''
 }
 
@@ -54,7 +54,8 @@ export function toFailure(j) {
 
 function failedRow(j) {
   const first = j.first_failed?.[0]
-  const how = first ? [j.failed > 1 && 'first', first.host && `on ${first.host},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`, words = first && (lastWords(j, first) || first.reason)
+  const how = first ? [j.failed > 1 && 'first', first.host && `on ${first.host},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`
+  const words = first && [first.reason, lastWords(j, first)].filter(Boolean).join('; ')
   return { ...toFailure(j), what: `${count(unrepaired(j))} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home node ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
 }
 

@@ -9,6 +9,24 @@ export function plain(text) {
 // lines is like plain, but keeps line breaks and tabs.
 export const lines = text => String(text ?? '').replace(/[^\n\t]+/g, plain)
 
+// The escape sequences of ECMA-48: control sequences, strings such as hyperlinks, and short ones. One that is cut off does not match until it is whole.
+const escapes = /\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)|[ -/]+[0-~]|[0-OQ-WYZ`-~])/g
+
+// withoutEscapes removes the sequences with which a program colours or steers a terminal.
+export const withoutEscapes = text => text.replace(escapes, '')
+
+// lastState is what remains of a line that a command has redrawn after carriage returns or backspaces, as progress bars do.
+export function lastState(line) {
+  const last = line.split('\r').findLast(Boolean) || ''
+  if (!last.includes('\b')) return last
+  const letters = []
+  for (const letter of last) {
+    if (letter === '\b') letters.pop()
+    else letters.push(letter)
+  }
+  return letters.join('')
+}
+
 // userName marks a user's number, which a machine without user names reports, and which would look like a count.
 export const userName = user => /^\d+$/.test(user) ? `user ${user}` : user
 
