@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptrace"
+	"net/url"
 	"sync/atomic"
 	"time"
 
@@ -26,9 +27,8 @@ const exitProbeDelay = 300 * time.Millisecond
 // rejoinTimeout is how long a request waits for a restarted node to find its cluster. It leaves time to dial the member.
 const rejoinTimeout = control.MemberDialTimeout / 2
 
-// maxQueryAttempts is how often a GET request is sent if its connection fails. The QUIC connections to a process that was
-// killed appear to work until they are next used, and there are two of them if both sides had dialled. Other requests
-// are sent only once, because the process may have acted on them before it ended.
+// maxQueryAttempts is how often a request without effects is sent if its connection fails. The QUIC connections to a
+// process that was killed appear to work until they are next used, and there are two of them if both sides had dialled.
 const maxQueryAttempts = 3
 
 // Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is
@@ -120,21 +120,46 @@ type memberTransport struct {
 	to    core.PeerID
 }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip implements http.RoundTripper. A request with effects is sent only once, because a process may act on it
+// before it ends.
 func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if err := w.checkRequest(r); err != nil {
+	if r.Method == http.MethodGet && (r.Body == nil || r.Body == http.NoBody) {
+		return w.query(r)
+	}
+	err := w.checkRequest(r)
+	if err == nil {
+		err = w.dropDeadConnections(r.Context())
+	}
+	if err != nil {
 		if r.Body != nil {
 			r.Body.Close()
 		}
 		return nil, err
 	}
-	isQuery := r.Method == http.MethodGet && (r.Body == nil || r.Body == http.NoBody)
+	resp, _, err := w.send(r)
+	return resp, err
+}
+
+// query sends a request without effects, and repeats it if its connection fails.
+func (w memberTransport) query(r *http.Request) (*http.Response, error) {
 	for attempt := 1; ; attempt++ {
 		resp, isConnLost, err := w.send(r)
-		if !isConnLost || !isQuery || attempt == maxQueryAttempts {
+		if !isConnLost || attempt == maxQueryAttempts {
 			return resp, err
 		}
 	}
+}
+
+// dropDeadConnections uses up the connections to an earlier process of the member, which would lose the next request. It
+// sends "OPTIONS *", which net/http answers without a handler.
+func (w memberTransport) dropDeadConnections(ctx context.Context) error {
+	ping := &http.Request{Method: http.MethodOptions, URL: &url.URL{Scheme: "http", Host: "filch", Path: "*"}, Header: make(http.Header)}
+	resp, err := w.query(ping.WithContext(ctx))
+	if err != nil {
+		return err
+	}
+	resp.Body.Close()
+	return nil
 }
 
 // send makes one attempt at a request. isConnLost reports that the request was given a connection, which then failed

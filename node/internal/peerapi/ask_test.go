@@ -43,6 +43,7 @@ func (runningMembers) Down(context.Context, core.PeerID) bool { return false }
 type restartedMember struct {
 	deadConns     int32
 	isUnreachable bool // every dial fails
+	diesOnPost    bool // the current process ends before it answers a POST request
 
 	dials    atomic.Int32
 	handlers sync.WaitGroup
@@ -56,7 +57,11 @@ func (m *restartedMember) dial(context.Context, string, string) (net.Conn, error
 	client, server := net.Pipe()
 	m.handlers.Go(func() {
 		defer server.Close()
-		if _, err := http.ReadRequest(bufio.NewReader(server)); err == nil && !isDead {
+		request, err := http.ReadRequest(bufio.NewReader(server))
+		if err != nil || isDead {
+			return
+		}
+		if !m.diesOnPost || request.Method != http.MethodPost {
 			io.WriteString(server, "HTTP/1.1 204 No Content\r\n\r\n")
 		}
 	})
@@ -75,7 +80,9 @@ func TestOnlyAQueryIsRepeatedAfterItsConnectionFails(t *testing.T) {
 		{"a query after both sides had dialled", http.MethodGet, &restartedMember{deadConns: 2}, 3, true},
 		{"a query whose connections keep failing", http.MethodGet, &restartedMember{deadConns: 100}, 3, false},
 		{"a query to an unreachable member", http.MethodGet, &restartedMember{isUnreachable: true}, 1, false},
-		{"a request that may have had an effect", http.MethodPost, &restartedMember{deadConns: 1}, 1, false},
+		{"a request with effects after a restart", http.MethodPost, &restartedMember{deadConns: 2}, 4, true},
+		{"a request with effects to an unreachable member", http.MethodPost, &restartedMember{isUnreachable: true}, 1, false},
+		{"a request that may have had an effect", http.MethodPost, &restartedMember{diesOnPost: true}, 2, false},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
