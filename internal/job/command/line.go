@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/filchsched/filch/internal/base/shellwords"
 )
 
 // A Series is a sequence of commands that differ only in a number, in the form that the journal stores.
@@ -43,13 +45,25 @@ func Show(body []byte) string {
 	return b.ShownLine()
 }
 
-// ShownLine returns the command as its submitter wrote it.
+// ShownLine returns the command as its submitter wrote it. Separate arguments get the quotes that a shell would need.
 func (b *Body) ShownLine() string {
 	argv, line := WithoutTaskID(b.Argv, b.Line)
 	if line != "" {
 		return cmp.Or(ShellLine(argv, line), line)
 	}
-	return strings.Join(argv, " ")
+	words := slices.Clone(argv)
+	for i, word := range words {
+		if word == "" || strings.ContainsFunc(word, isSpecialInShell) {
+			words[i] = shellwords.Quote(word)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// isSpecialInShell reports whether an argument with the character r may need quotes. Unlike shellwords.Quote, it leaves
+// --flag=value alone.
+func isSpecialInShell(r rune) bool {
+	return r <= ' ' || strings.ContainsRune("!\"#$&'()*;<>?[\\]`{|}~", r)
 }
 
 const taskIDAssignment = "FILCH_TASK_ID="
