@@ -31,9 +31,10 @@ of them failed. On a terminal, a job of which no task runs is shown as waiting; 
 running. Likewise, a job that waits for the time of --at is shown as scheduled, but its state is paused.
 A task is waiting, running, done, failed or cancelled; "filch explain" shows why a task is waiting.
 
-  TIME  how long the command ran, or has been running
-  EXIT  the exit code, or 128+N if signal N killed the command
-  LEFT  the estimated remaining time, as a range
+  TURNAROUND  the time from the job's submission to its end, including all waiting
+  LEFT        the estimated remaining time, as a range
+  TIME        how long the task's command ran, or has been running
+  EXIT        the exit code, or 128+N if signal N killed the command
 
 filch pauses a job if the job's files on disk are damaged, or if the node that stores the job crashes ` + strconv.Itoa(home.MaxCrashes) + ` times in
 a row before another task finishes. Resume the job with --continue.

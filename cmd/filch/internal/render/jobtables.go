@@ -101,14 +101,6 @@ func (p Page) shownState(j *control.Job) string {
 	return j.State
 }
 
-// elapsedCell returns the cell for the time that a job has taken, which is empty while it waits for its first task.
-func elapsedCell(j *control.Job) Cell {
-	if isIdle(j) && OpenTasks(j) == j.Tasks {
-		return NoValue
-	}
-	return Cell{Text: formatElapsed(j.Submitted, j.Ended)}
-}
-
 // JobTable draws the jobs that one node lists.
 func (p Page) JobTable(jobs []control.Job) string {
 	rows, now := make([][]Cell, 0, len(jobs)), time.Now()
@@ -120,11 +112,11 @@ func (p Page) JobTable(jobs []control.Job) string {
 		}
 		rows = append(rows, []Cell{
 			TextCell(ListedJobRef(j)), TextCell(JobName(j)), p.stateCell(p.shownState(j)), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
-			AgeCell(j.Submitted, now), elapsedCell(j), TimeLeftCell(j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
+			AgeCell(j.Submitted, now), {Text: formatElapsed(j.Submitted, j.Ended)}, TimeLeftCell(j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
 		})
 	}
 	return p.Table([]Column{
-		{Head: "JOB"}, nameColumn, {Head: "STATE"}, {Head: "TASKS"}, {Head: "DONE"}, {Head: "FAILED"}, {Head: "CANCELLED", DropOrder: 6}, {Head: "AGE", DropOrder: 1}, {Head: "TIME", DropOrder: 5},
+		{Head: "JOB"}, nameColumn, {Head: "STATE"}, {Head: "TASKS"}, {Head: "DONE"}, {Head: "FAILED"}, {Head: "CANCELLED", DropOrder: 6}, {Head: "AGE", DropOrder: 1}, {Head: "TURNAROUND", DropOrder: 5},
 		{Head: "LEFT", DropOrder: 2, OmitIfEmpty: true}, userColumn, tenantColumn, commandColumn,
 	}, rows)
 }
