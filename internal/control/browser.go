@@ -72,12 +72,13 @@ func (b *Browser) CheckPage(r *http.Request) *Error {
 	return nil
 }
 
-// checkOrigin returns an error if another site may have caused the request.
+// checkOrigin returns an error if another site may have caused the request. It believes a browser that calls the request
+// same-origin, as http.CrossOriginProtection does, because behind a proxy the Origin differs from the Host.
 func (b *Browser) checkOrigin(r *http.Request) *Error {
 	switch {
 	case !b.guard.allowsHost(r.Host):
-		return &Error{Status: http.StatusForbidden, Message: "this page is not served under the host name " + truncateForQuoting(r.Host), Reason: ReasonForbidden, Hint: "open it by its IP address"}
-	case isCrossSite(r):
+		return &Error{Status: http.StatusForbidden, Message: "this page is not served under the host name " + truncateForQuoting(r.Host), Reason: ReasonForbidden, Hint: "open it by its IP address, or let your proxy send that address as the header Host"}
+	case r.Header.Get("Sec-Fetch-Site") != "same-origin" && isCrossSite(r):
 		return &Error{Status: http.StatusForbidden, Message: "the request comes from a web page of another site", Reason: ReasonForbidden, Hint: `open the URL that "filch web" printed in a new tab`}
 	}
 	return nil

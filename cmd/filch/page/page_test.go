@@ -59,9 +59,14 @@ func TestOtherSitesAreRefused(t *testing.T) {
 				"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site",
 			} {
 				w := httptest.NewRecorder()
-				if h.ServeHTTP(w, request(method, path, change)); w.Code != http.StatusForbidden {
+				if h.ServeHTTP(w, request(method, path, "Sec-Fetch-Site: ", change)); w.Code != http.StatusForbidden {
 					t.Errorf("%s %s with %s: %d", method, path, change, w.Code)
 				}
+			}
+			// A site that points its own name at this machine is same-origin for the browser.
+			w := httptest.NewRecorder()
+			if h.ServeHTTP(w, request(method, path, "Host: evil.example", "Origin: http://evil.example")); w.Code != http.StatusForbidden {
+				t.Errorf("%s %s under another site's name: %d", method, path, w.Code)
 			}
 		}
 	}

@@ -13,18 +13,19 @@ export const steers = document.querySelector('meta[name=steers]').content === 'y
 export const ask = async (path, options) => (await request(path, options)).value
 
 // request also returns the age of the answer in ms: "filch web" shares answers among viewers.
-async function request(path, { method = 'GET', signal, within = patience } = {}) {
+// With asBlob the answer is a file. The URL is relative, because a proxy may serve the page below a prefix.
+async function request(path, { method = 'GET', signal, within = patience, asBlob } = {}) {
   const sent = await token(), limit = AbortSignal.timeout(within), headers = { Authorization: 'Bearer ' + sent }
   let answer, said
   try {
-    answer = await fetch(path, { method, headers, signal: signal ? AbortSignal.any([signal, limit]) : limit })
-    said = await answer.text()
+    answer = await fetch('.' + path, { method, headers, signal: signal ? AbortSignal.any([signal, limit]) : limit })
+    said = await (asBlob && answer.ok ? answer.blob() : answer.text())
   } catch {
     if (!limit.aborted && !signal?.aborted) noteStatus(sent, 0)
     throw Object.assign(new Error(limit.aborted ? `no answer within ${within / 1000} s` : '"filch web" does not answer: check that it is still running'), { late: limit.aborted, ended: !limit.aborted })
   }
   noteStatus(sent, answer.status)
-  if (answer.ok) return { value: JSON.parse(said), age: Number(answer.headers.get('Filch-Age')) }
+  if (answer.ok) return { value: asBlob ? said : JSON.parse(said), age: Number(answer.headers.get('Filch-Age')) }
   throw Object.assign(new Error(refusal(answer, said)), { status: answer.status })
 }
 

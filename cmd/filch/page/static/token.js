@@ -12,7 +12,8 @@
 // while another server takes the port does give its token away, but its next request would do that anyway. A token is worthless once its
 // "filch web" has ended.
 
-const key = 'filch-token', tabs = new BroadcastChannel(key)
+const key = 'filch-token ' + location.pathname // a proxy may serve several dashboards in one origin
+const tabs = new BroadcastChannel(key)
 const answerWithin = 500 // ms for which a request waits for other tabs
 
 let works = false // whether the last request of this tab was accepted
