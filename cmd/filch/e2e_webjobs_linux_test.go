@@ -4,6 +4,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -233,6 +235,47 @@ func TestThePageDoesNotCallStoredOutputMissing(t *testing.T) {
 	b.openJob(t, job, "/0")
 	b.shows(t, "#out", "this page leaves out")
 	b.lacks(t, "#out", "missing")
+}
+
+func TestThePageDownloadsALongOutput(t *testing.T) {
+	nodes, downloads := startCluster(t, 2), t.TempDir()
+	b := browse(t, nodes[1])
+	b.call(t, "Browser.setDownloadBehavior", map[string]any{"behavior": "allow", "downloadPath": downloads}, nil)
+	job := nodes[0].submitted(t, "--anywhere", `seq 100000; printf '\377'`)
+	nodes[0].mustVerb(t, "wait", job)
+	want, _, _ := nodes[0].jobVerb(t, "logs", job)
+	b.openJob(t, job, "/0")
+	b.shows(t, "#out", "this page leaves out")
+	b.click(t, ".output", "Full output")
+	b.lacks(t, openDialog, "standard error")
+	b.click(t, openDialog, "Download standard output")
+	b.shows(t, openDialog, "The file has all 588,896 bytes.")
+	steady.Until(t, "the browser has saved the output", func() bool {
+		got, _ := os.ReadFile(filepath.Join(downloads, "n0-1.1-0.stdout.txt"))
+		return string(got) == want
+	})
+}
+
+func TestThePageClosesADialogWithItsView(t *testing.T) {
+	node := startCluster(t, 1)[0]
+	b := browse(t, node)
+	b.openJob(t, node.submitted(t, "--anywhere", "--at", "+24h", "true"), "")
+	b.click(t, "main > .acts", "Cancel")
+	b.shows(t, openDialog, "Keep it")
+	b.eval(t, "history.back()")
+	steady.Until(t, "the dialog is closed", func() bool { return b.eval(t, "document.querySelector('dialog').open") == false })
+}
+
+func TestThePageGivesTheReasonOfEachFailureOnce(t *testing.T) {
+	node := startCluster(t, 1)[0]
+	b := browse(t, node)
+	node.submitted(t, "--anywhere", "true; no-such-tool")
+	b.shows(t, ".trouble", "not found")
+	killed := node.submitted(t, "--anywhere", "echo last words; kill -9 $$")
+	b.shows(t, ".trouble", "“last words”") // the page has asked for the first job's output before
+	b.lacks(t, ".trouble", "not found”")
+	b.openJob(t, killed, "")
+	b.shows(t, taskRows, "signal 9")
 }
 
 func TestThePageAndTheTableTellSimilarCommandsApart(t *testing.T) {

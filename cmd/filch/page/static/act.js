@@ -17,7 +17,8 @@ function open(title, ...children) {
   if (!box.open) box.showModal()
 }
 
-const close = label => h('button', { class: 'do', type: 'button', onclick: () => box.close() }, label)
+export const dismiss = () => box.close()
+const close = label => h('button', { class: 'do', type: 'button', onclick: dismiss }, label)
 export const line = text => h('code', { class: 'command', tabindex: '0' }, plain(text))
 
 // tell shows something that needs no decision.
@@ -126,5 +127,5 @@ export const steerNode = m => m.cordoned ? [cordon(m, 'Uncordon', false, 'The no
   cordon(m, 'Drain', true, 'The node will start no new tasks, and will be empty once its running tasks have finished. No task is killed. The page of the node shows the remaining tasks.'),
 ]
 
-// hint is a button that only shows a command.
-export const hint = (label, title, says, same) => opener(label, () => tell(title, h('p', null, says), line(same)))
+// hint is a button that shows a command, and below it what the function more returns.
+export const hint = (label, title, says, same, more) => opener(label, () => tell(title, h('p', null, says), line(same), more?.()))

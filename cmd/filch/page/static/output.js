@@ -6,6 +6,7 @@ import { allLines, button, h, note, section } from './dom.js'
 import { count, lastState, plain, withoutEscapes } from './words.js'
 
 const mostShown = 1 << 20 // characters of each stream
+const downloadWithin = 3600e3 // ms
 
 // Nodes store the two streams separately, so the order between them is not known.
 const streams = { stdout: 'Standard output', stderr: 'Standard error' }
@@ -20,9 +21,29 @@ export function outputOf(job, task, about) {
   const isOver = job.ended || about?.ended, canRetry = ['failed', 'cancelled'].includes(about?.state)
   return section('output', `Output of task ${task}`, [how && h('span', { class: 'bad' }, plain(how)), about?.state === 'cancelled' && h('span', null, 'cancelled'), h('span', { class: 'soft' }, shown.says),
     h('span', { class: 'acts push', 'data-key': 'acts' }, !isOver && cancelTask(job, task), canRetry && retryTask(job, task), button('Wrap lines', () => { wraps = !wraps; repaint() }, { 'aria-pressed': String(wraps), 'data-key': 'wrap' }),
-      hint('Full output', 'The full output of the task', 'This page shortens a long output. The command prints all that is stored, and says if a part is missing.', command('filch', 'logs', `${called(job)}/${task}`)))],
+      hint('Full output', 'The full output of the task', 'This page shortens a long output. The command prints all that is stored, and says if a part is missing.', command('filch', 'logs', `${called(job)}/${task}`),
+        () => downloads(job, task, shown.ended)))],
   about?.runs && h('p', null, allLines(about.runs)),
   (shown.hasRestarted || about?.tries > 1) && note('The task has started more than once. Only the output of its last attempt is kept.'), h('div', { id: 'out', 'data-keep': '', 'data-key': `${job.id}/${task}`, class: wraps && 'wrap' }))
+}
+
+// downloads offers the streams of a finished task as files. output is the last answer about the task, if it has ended.
+function downloads(job, task, output) {
+  if (!output) return note('You can download the output when the task has ended.')
+  const told = h('p', { role: 'status' }), printed = Object.keys(streams).filter(stream => output[`${stream}_bytes`] > 0)
+  const save = async stream => {
+    told.textContent = 'Downloading …'
+    try {
+      const file = await ask(`${jobPath(job.id)}/output?task=${task}&stream=${stream}`, { asBlob: true, within: downloadWithin }), all = output[`${stream}_bytes`]
+      const href = URL.createObjectURL(file)
+      h('a', { href, download: `${called(job).replaceAll('/', '-')}-${task}.${stream}.txt` }).click()
+      URL.revokeObjectURL(href)
+      told.textContent = file.size < all ? `The file has only the first ${count(file.size)} of ${count(all)} bytes, because the home node lacks what follows.` : `The file has all ${count(all)} bytes.`
+    } catch (e) {
+      told.textContent = 'The download failed: ' + plain(e.message)
+    }
+  }
+  return h('div', null, h('p', { class: 'acts' }, printed.map(stream => h('button', { class: 'do', type: 'button', onclick: () => save(stream) }, 'Download ' + streams[stream].toLowerCase()))), told)
 }
 
 // leave ends what follows an output.

@@ -1,5 +1,5 @@
 // The page of "filch web": which view is shown, and the keys.
-import { tell } from './act.js'
+import { dismiss, tell } from './act.js'
 import { showAge } from './age.js'
 import { askDue, drawing, onChange, repaint } from './ask.js'
 import { paintAll } from './chart.js'
@@ -88,7 +88,10 @@ function searchIn(job) {
 function arrive() {
   takeToken()
   const { page, rest, query } = where(), at = [page, ...rest].join('/')
-  if (at !== last) scrollTo(0, 0)
+  if (at !== last) {
+    scrollTo(0, 0)
+    dismiss() // a question about one job must not appear to be about another
+  }
   if (at !== last && find.value === linked) find.value = ''
   searchIn(page === 'job' && rest[0] || '')
   if (query.has('find')) find.value = linked = query.get('find')

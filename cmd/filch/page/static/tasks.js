@@ -46,6 +46,6 @@ export function taskSection(id, j, page, chosen, failed) {
 export function taskTable(id, tasks, chosen, failed) {
   return table('Tasks', [['Task', 'num'], 'Command', 'State', 'Node', ['Ran', 'num'], ['Exit', 'num']], tasks.map(t => h('tr', { 'data-key': String(t.index), 'aria-selected': t.index === chosen && 'true' },
     h('th', { scope: 'row', class: 'num' }, id ? h('a', { href: link(['job', id, t.index], failed ? { failed: 1 } : {}), 'aria-label': `Output of task ${t.index}` }, t.index) : t.index),
-    h('td', { class: 'cut' }, oneLine(t.runs)), h('td', { class: t.state === 'failed' && 'bad', title: t.reason && plain(t.reason) }, t.state, t.tries > 1 && `, ${t.tries} tries`), h('td', null, name(t.host)),
+    h('td', { class: 'cut' }, oneLine(t.runs), t.reason && h('div', { class: 'cut soft', title: plain(t.reason) }, plain(t.reason))), h('td', { class: t.state === 'failed' && 'bad' }, t.state, t.tries > 1 && `, ${t.tries} tries`), h('td', null, name(t.host)),
     h('td', { class: 'num' }, t.ran_seconds > 0 && span(t.ran_seconds)), h('td', { class: t.exit ? 'num bad' : 'num' }, t.exit))))
 }

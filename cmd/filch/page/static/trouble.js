@@ -42,8 +42,13 @@ function lastWords(j, task) {
   const output = feed(`words ${j.id}`, `${jobPath(j.id)}/output?task=${task.index}`, { every: Infinity }).value
   if (!output) return ''
   const text = new TextDecoder().decode(Uint8Array.from(atob(output.stderr || output.stdout || '').slice(-2000), c => c.charCodeAt(0)))
-  const line = [...lastState(withoutEscapes(text).trim().split('\n').at(-1)).trim().replace(/\s+/g, ' ')]
-  return line.length ? `“${line.slice(0, 80).join('')}${line.length > 80 ? '…' : ''}”` : ''
+  return lastState(withoutEscapes(text).trim().split('\n').at(-1)).trim().replace(/\s+/g, ' ')
+}
+
+// cut returns the beginning of a line that is too long for a row.
+function cut(line) {
+  const letters = [...line]
+  return letters.length > 80 ? letters.slice(0, 80).join('') + '…' : line
 }
 
 // toFailure is the link to the output of a job's first failed task, or to what is left of the job if there is none.
@@ -55,7 +60,8 @@ export function toFailure(j) {
 function failedRow(j) {
   const first = j.first_failed?.[0]
   const how = first ? [j.failed > 1 && 'first', first.host && `on ${first.host},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`
-  const words = first && [first.reason, lastWords(j, first)].filter(Boolean).join('; ')
+  const last = first && lastWords(j, first), isRepeated = first?.reason?.includes(last)
+  const words = first && [first.reason, last && !isRepeated && `“${cut(last)}”`].filter(Boolean).join('; ')
   return { ...toFailure(j), what: `${count(unrepaired(j))} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home node ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
 }
 
