@@ -22,7 +22,7 @@ type crowd struct {
 	failures control.Failures
 }
 
-const gigabyte = 1e9
+const gigabyte = 1 << 30
 
 var crowdJobs = []control.Job{
 	{Name: "render-lighting-sequence-0420-final-v3", User: "render-bot", Tenant: "render", Tasks: 40000, Done: 24400, Running: 2815, LeftRange: &[2]float64{2130, 2950}},

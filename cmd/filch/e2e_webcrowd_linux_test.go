@@ -160,8 +160,8 @@ func (b *browser) listsNodes(t *testing.T) {
 	t.Helper()
 	const first = "table[aria-label=Nodes] tbody tr"
 	b.press(t, "3")
-	b.shows(t, "table[aria-label='Commands that use the most memory'] tbody tr", "105 GB")
-	for _, c := range [][2]string{{"Speed", "0.41×"}, {"Speed ↑", "1.07×"}, {"Free disk", "18 GB"}, {"Memory in use", "109 of 128 GB"}, {"CPU", "100 %"}, {"GPUs and their holders", "–7 sweep-lr lab/text"}} {
+	b.shows(t, "table[aria-label='Commands that use the most memory'] tbody tr", "105 GiB")
+	for _, c := range [][2]string{{"Speed", "0.41×"}, {"Speed ↑", "1.07×"}, {"Free disk", "18 GiB"}, {"Memory in use", "109 of 128 GiB"}, {"CPU", "100 %"}, {"GPUs and their holders", "–7 sweep-lr lab/text"}} {
 		b.click(t, ".nodes", c[0])
 		b.shows(t, first, c[1])
 	}

@@ -274,6 +274,10 @@ func TestThePageGivesTheReasonOfEachFailureOnce(t *testing.T) {
 	killed := node.submitted(t, "--anywhere", "echo last words; kill -9 $$")
 	b.shows(t, ".trouble", "“last words”") // the page has asked for the first job's output before
 	b.lacks(t, ".trouble", "not found”")
+	b.lacks(t, ".trouble", "127: n0")
+	if screen := node.mustVerb(t, "top"); !strings.Contains(screen, "exit 127 on n0") || strings.Contains(screen, "n0: n0") {
+		t.Errorf("filch top does not name the node once:\n%s", screen)
+	}
 	b.openJob(t, killed, "")
 	b.shows(t, taskRows, "signal 9")
 }

@@ -53,6 +53,26 @@ func TestThePageDoesNotCountUnknownStealsAsNone(t *testing.T) {
 	b.lacks(t, ".steals", "0 tasks")
 }
 
+func TestThePageTellsNodesWithOneNameApart(t *testing.T) {
+	first := startCluster(t, 1)[0]
+	second := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--name", "n0", "--accept", "exec", "--has", "gpu=0", "--join-file", first.joinFile(t))
+	b := browse(t, first)
+	first.submitted(t, "--local", "sleep 600")
+	job := second.submitted(t, "--local", "sleep 600")
+	id, _, _ := strings.Cut(job, "/")
+	first.untilPrints(t, id[len(id)-8:], "jobs", "--all")
+	b.openJob(t, job, "")
+	b.shows(t, ".lead", "on n0 "+id[len(id)-8:])
+	b.shows(t, taskRows, "n0 "+id[len(id)-8:])
+	b.click(t, "main > .acts", "Cancel")
+	b.shows(t, openDialog, "filch cancel "+job)
+	b.eval(t, "location.hash = '#/node/"+id+"'")
+	b.shows(t, "h1", "n0 "+id[len(id)-8:])
+	b.lacks(t, ".facts", "holders") // the node has no GPU
+	b.click(t, "main", "Cordon")
+	b.shows(t, openDialog, "filch cordon "+id)
+}
+
 func TestThePageListsRacks(t *testing.T) {
 	t.Parallel()
 	b := startBrowser(t)

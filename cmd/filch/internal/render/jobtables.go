@@ -226,9 +226,16 @@ func RunAsJob(r *control.Run) control.Job {
 	}
 }
 
-// OpenJobs lists the unfinished jobs and runs of all nodes.
+// OpenJobs lists the unfinished jobs and runs of all nodes. If several nodes have one name, their IDs take its place.
 func OpenJobs(work control.AllWork) (all []OpenJob) {
+	nodesByName := make(map[string]int)
 	for _, n := range work.Nodes {
+		nodesByName[n.Node]++
+	}
+	for _, n := range work.Nodes {
+		if nodesByName[n.Node] > 1 {
+			n.Node = n.NodeID
+		}
 		for _, j := range n.Jobs {
 			all = append(all, OpenJob{Job: j, Home: n.Node})
 		}

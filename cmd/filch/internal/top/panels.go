@@ -98,6 +98,7 @@ func (v *clusterState) troublePanel() panel {
 func (v *clusterState) failureRow(f *control.FailedJob) panelRow {
 	why := v.failures.value.Reason(f)
 	if len(f.First) > 0 && f.First[0].Exit != nil {
+		why = strings.TrimPrefix(why, f.First[0].Host+": ")
 		why = strings.TrimSuffix(fmt.Sprintf("exit %d on %s: %s", *f.First[0].Exit, cmp.Or(render.ShortNode(f.First[0].Host), "no node"), why), ": ")
 	}
 	if render.OutlivedItsNode(f) {

@@ -117,7 +117,7 @@ export const updateJob = job => opener('Update', () => {
 })
 
 const cordon = (m, label, on, effect) => action(label, {
-  title: [label, ' ', whole(m.name), '?'], effect, same: command('filch', label.toLowerCase(), m.name), path: `/v1/cordon?on=${on}&node=` + encodeURIComponent(m.id),
+  title: [label, ' ', whole(m.name), '?'], effect, same: command('filch', label.toLowerCase(), m.ref), path: `/v1/cordon?on=${on}&node=` + encodeURIComponent(m.id),
   says: is => !on ? 'The node can start tasks again.' : is.removable ? 'The node is empty: you can restart or remove it.' : is.empty ? 'The node is idle, and you can restart it. It may hold the only copy of some jobs.' : `The node starts no new tasks. ${many(is.busy.reduce((n, b) => n + b.tasks, 0), 'task is', 'tasks are')} still running on it.`,
 })
 

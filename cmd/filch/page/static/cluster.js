@@ -1,6 +1,6 @@
 // What the page knows of the cluster: the node's answers in the form that the views use.
 import { feed } from './ask.js'
-import { inOrder, sum, userName } from './words.js'
+import { grouped, inOrder, sum, userName } from './words.js'
 
 export const mostWatched = 32 // nodes that one request may ask what they run
 export const mostInDetail = 16 // nodes that are shown core by core; more get a strip each
@@ -26,8 +26,10 @@ export const runs = new Map() // IDs of runs by the names that nodes use among e
 
 export const jobPath = id => '/v1/jobs/' + id.split('/').map(encodeURIComponent).join('/')
 export const shortJob = id => id.slice(id.indexOf('/') + 1)
-export const called = job => `${job.home}/${shortJob(job.id)}`
-export const nameOf = id => cluster.byID.get(id)?.name || id
+const homeOf = id => id.slice(0, id.lastIndexOf('/'))
+export const called = job => `${cluster.byID.get(homeOf(job.id))?.ref || job.home}/${shortJob(job.id)}`
+export const nameOf = (id, reported) => cluster.byID.get(id)?.name || reported || id
+export const hostOf = task => task.host && nameOf(task.host_id, task.host)
 export const alive = m => m.state === 'alive'
 export const isScheduled = j => j.state === 'paused' && Boolean(j.begins) // it only waits for the time of --at
 export const unrepaired = j => j.failed - (j.recovered || 0) // failed tasks that have not succeeded in a retry
@@ -45,7 +47,9 @@ export function look() {
   takeActivity()
   const listed = cluster.pulse.value?.nodes || [], known = new Set(listed.map(m => m.id))
   const forgotten = cluster.failures.lost.filter(l => !l.back && !known.has(l.node_id)).map(l => ({ id: l.node_id, name: l.node, state: 'failed', gone: l.at, cores: 0 }))
-  cluster.members = [...listed.filter(m => m.state !== 'left'), ...forgotten].map(described).sort((a, b) => inOrder(a.name, b.name))
+  cluster.members = [...listed.filter(m => m.state !== 'left'), ...forgotten].map(described)
+  tellApart(cluster.members)
+  cluster.members.sort((a, b) => inOrder(a.name, b.name))
   cluster.left = listed.filter(m => m.state === 'left').map(described)
   cluster.byID = new Map(cluster.members.map(m => [m.id, m]))
   cluster.self = cluster.members.find(m => m.self)
@@ -55,14 +59,22 @@ export function look() {
 
 // ---- nodes ----
 
-// described adds a member's figures. One that the member does not announce, as those of earlier releases do not, is undefined.
+// described adds a member's figures, and its names: name to show, givenName to compare with other answers, and ref for commands.
+// A figure that the member does not announce, as those of earlier releases do not, is undefined.
 function described(m) {
   const g = alive(m) && m.gauges || {}, a = current(m.id), devices = (g.devices || []).map(d => ({ ...d, job: uncut(d.job) }))
   const holders = [...(a?.running || []).map(r => a.jobs[r.job]).filter(Boolean).map(j => ({ ...j, title: titleOf(j) })), ...a ? [] : devices.filter(d => d.job).map(d => ({ title: d.job, tenant: d.for }))]
   return {
-    ...m, name: m.name || m.id, gone: m.state === 'failed', goneSince: m.gone, busy: busyCores(m, a), holders, devices, cpu: g.cpu_percent, speed: g.speed, slow: g.slow, filling: g.disk_filling,
+    ...m, name: m.name || m.id, givenName: m.name || m.id, ref: m.name || m.id, gone: m.state === 'failed', goneSince: m.gone, busy: busyCores(m, a), holders, devices, cpu: g.cpu_percent, speed: g.speed, slow: g.slow, filling: g.disk_filling,
     memory: g.memory_bytes ? { used: g.memory_bytes, all: g.memory_bytes + (g.memory_free_bytes || 0) } : undefined,
     disk: g.disk_size_bytes ? { free: g.disk_free_bytes, all: g.disk_size_bytes, fullIn: g.disk_full_seconds } : undefined,
+  }
+}
+
+// tellApart adds the end of their IDs to members that have the same name. Commands need the ID of such a member.
+function tellApart(members) {
+  for (const [, twins] of grouped(members, m => m.givenName)) {
+    if (twins.length > 1) for (const m of twins) Object.assign(m, { name: `${m.givenName} ${m.id.slice(-8)}`, ref: m.id })
   }
 }
 
@@ -126,7 +138,7 @@ function takeActivity() {
 const none = { tasks: 0, done: 0, failed: 0, cancelled: 0, running: 0 }
 
 // ofHome returns a job in the form of the views.
-export const ofHome = (j, home) => ({ ...none, ...j, home, key: j.id, from: j.submitted, title: titleOf(j) })
+export const ofHome = (j, home) => ({ ...none, ...j, home: nameOf(homeOf(j.id), home), key: j.id, from: j.submitted, title: titleOf(j) })
 
 function ofWork(w) {
   for (const r of w.runs) if (r.job) runs.set(r.job, r.id)
@@ -156,7 +168,7 @@ function lostJobs() {
   for (const [id, w] of lastWork) {
     const m = cluster.byID.get(id)
     if (answered.has(id) && !m?.gone) continue
-    if (!m || alive(m) && !silent.has(m.name)) lastWork.delete(id)
+    if (!m || alive(m) && !silent.has(m.givenName)) lastWork.delete(id)
     else for (const j of ofWork(w)) all.set(j.id, { ...j, lost: m.gone ? 'is gone' : 'does not answer' })
   }
   return [...all.values()].map(j => ({ ...j, running: 0, waiting: Math.max(0, j.tasks - j.done - j.failed - j.cancelled) }))

@@ -42,7 +42,7 @@ export function jobTable(label, all) {
 
 // blindSpots says what the lists of jobs and failures lack, so that no news is not taken for good news; false: nothing.
 export function blindSpots() {
-  const { silent, unasked } = cluster.failures, present = silent.filter(s => !cluster.members.some(m => m.name === s.node && !alive(m)))
+  const { silent, unasked } = cluster.failures, present = silent.filter(s => !cluster.members.some(m => m.givenName === s.node && !alive(m)))
   const failed = (f, what) => f.error && !cluster.stale && (f.at ? `${what} are shown as of ${clock(f.at)}: ` : `${what} are unknown: `) + f.error.message + '. '
   const all = [failed(cluster.feeds.work, 'Jobs'), failed(cluster.feeds.failures, 'Failures and lost nodes of the last day'),
     present.length > 0 && `Failures at ${listed(present.map(s => s.node), 3)} are unknown: ${present[0].why}. `, unasked > 0 && `${many(unasked, 'more node was', 'more nodes were')} not queried for failures.`].filter(Boolean)
@@ -78,7 +78,7 @@ function ended() {
 
 // searchEnded applies the filter to the finished jobs of all nodes. Their lists can be long, so in a large cluster it asks only some: first those that the filter names.
 function searchEnded() {
-  const isNamed = m => words().some(word => [m.name, m.id].some(name => name.toLowerCase() === word.split('/')[0]))
+  const isNamed = m => words().some(word => [m.givenName, m.id].some(name => name.toLowerCase() === word.split('/')[0]))
   const rank = m => isNamed(m) ? 0 : m.self || m.id === home ? 1 : 2, homes = cluster.members.filter(alive).sort((a, b) => rank(a) - rank(b))
   const lists = homes.slice(0, mostWatched).map((m, k) => endedAt(m, endedEvery * (k < mostOften ? 1 : 6)))
   const found = lists.flatMap(l => l.jobs.filter(ofJob)).sort((a, b) => new Date(b.ended) - new Date(a.ended))

@@ -98,7 +98,7 @@ function indices(all) {
 
 // devices lists each GPU of a node with its holder; "": it has none.
 export function devices(m) {
-  const has = (m.has || []).filter(one => one.startsWith('gpu='))
+  const has = (m.has || []).filter(one => one.startsWith('gpu=') && one !== 'gpu=0') // a single number is a count
   if (!m.devices.length) return has.length > 0 && [plain(has.join(' ')), ': holders ', untold(m)]
   return h('div', { class: 'holders' }, grouped(m.devices, d => JSON.stringify([d.name.split('=')[0], d.held, d.job, d.for])).map(([, all]) => {
     const { held, job, for: tenant } = all[0]

@@ -15,12 +15,13 @@ const mostJobs = 8, mostWaits = 6
 export function nowView() {
   const { jobs, members } = cluster, some = jobs.filter(ofJob), nodes = members.filter(m => ofNode(m)), shown = nodes.length ? nodes : members
   const kinds = troubles(), worst = kinds.filter(kind => kind.headline).slice(0, 2).map(kind => kind.headline(kind.all.length)), unseen = blindSpots()
-  const up = members.filter(m => m.busy !== null), busy = sum(up, m => m.busy), work = `${count(busy)} of ${many(sum(up, m => m.cores), 'core')}`, waiting = sum(jobs, j => j.waiting)
+  const up = members.filter(m => m.busy !== null), busy = sum(up, m => m.busy), cores = sum(up, m => m.cores), waiting = sum(jobs, j => j.waiting)
+  const work = `${count(busy)} of ${many(cores, 'core')}`, are = be(cores === 1 ? 1 : busy)
   const running = sum(jobs, j => j.running), sharesCores = busy > 0 && running > busy && up.length === members.length
   const untold = members.filter(m => alive(m) && m.busy === null).length, sure = cluster.feeds.failures.at > 0 && !unseen && !worst.length && !cluster.failures.lost.length
   return [
-    h('h1', null, worst.length ? worst.join(', and ') : `${work} ${be(busy)} busy`, '.'),
-    h('p', { class: 'lead' }, worst.length > 0 && [h('strong', null, work), `${members.every(alive) ? '' : ' of the others'} ${be(busy)} busy. `],
+    h('h1', null, worst.length ? worst.join(', and ') : `${work} ${are} busy`, '.'),
+    h('p', { class: 'lead' }, worst.length > 0 && [h('strong', null, work), `${members.every(alive) ? '' : ' of the others'} ${are} busy. `],
       sharesCores && `${many(running, 'task')} ${cluster.stale ? 'shared' : 'share'} ${busy === 1 ? 'it' : 'them'}. `,
       cluster.feeds.work.at > 0 && [waiting ? h('strong', null, many(waiting, 'task')) : 'Nothing', cluster.stale ? ' waited. ' : waiting > 1 ? ' wait. ' : ' waits. '],
       untold > 0 && `The load of ${many(untold, 'node')} is unknown. `, sure && 'Nothing failed and no node was lost in the last day.'),

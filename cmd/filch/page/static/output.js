@@ -1,9 +1,9 @@
 // What a task prints, which is followed while the page shows it.
 import { cancelTask, command, hint, retryTask } from './act.js'
 import { ask, pause, repaint } from './ask.js'
-import { called, jobPath } from './cluster.js'
+import { called, hostOf, jobPath } from './cluster.js'
 import { allLines, button, h, note, section } from './dom.js'
-import { count, lastState, plain, withoutEscapes } from './words.js'
+import { count, lastState, plain, reasonOf, withoutEscapes } from './words.js'
 
 const mostShown = 1 << 20 // characters of each stream
 const downloadWithin = 3600e3 // ms
@@ -17,7 +17,7 @@ let shown = { job: '', task: -1 }, wraps = true, asks = null
 export function outputOf(job, task, about) {
   follow(job.id, task)
   about = shown.task === task && shown.ended || about
-  const how = about?.state === 'failed' && [`failed with exit ${about.exit}`, about.host && ` on ${about.host}`, about.reason && `: ${about.reason}`].filter(Boolean).join('')
+  const how = about?.state === 'failed' && [`failed with exit ${about.exit}`, about.host && ` on ${hostOf(about)}`, about.reason && `: ${reasonOf(about)}`].filter(Boolean).join('')
   const isOver = job.ended || about?.ended, canRetry = ['failed', 'cancelled'].includes(about?.state)
   return section('output', `Output of task ${task}`, [how && h('span', { class: 'bad' }, plain(how)), about?.state === 'cancelled' && h('span', null, 'cancelled'), h('span', { class: 'soft' }, shown.says),
     h('span', { class: 'acts push', 'data-key': 'acts' }, !isOver && cancelTask(job, task), canRetry && retryTask(job, task), button('Wrap lines', () => { wraps = !wraps; repaint() }, { 'aria-pressed': String(wraps), 'data-key': 'wrap' }),

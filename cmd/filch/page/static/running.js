@@ -1,5 +1,5 @@
 // Tables of the tasks that run now.
-import { titleOf, byWhom } from './cluster.js'
+import { byWhom, nameOf, titleOf } from './cluster.js'
 import { h, link, name, note, oneLine, table, unknown } from './dom.js'
 import { count, plain, ranFor, size } from './words.js'
 
@@ -15,7 +15,7 @@ function row(r) {
   return h('tr', null,
     h('th', { scope: 'row', class: 'pair' }, h('a', { href: link(['job', r.of.id]) }, name(titleOf(r.of))), ' ', h('span', null, number)),
     h('td', { class: 'cut' }, r.devices?.length > 0 && h('span', { class: 'soft' }, plain(r.devices.join(' ')), ' '), oneLine(r.runs)),
-    h('td', { class: 'soft by' }, name(byWhom(r.of))), h('td', { class: 'at' }, h('a', { href: link(['node', r.at.node_id]) }, name(r.at.node))),
+    h('td', { class: 'soft by' }, name(byWhom(r.of))), h('td', { class: 'at' }, h('a', { href: link(['node', r.at.node_id]) }, name(nameOf(r.at.node_id, r.at.node)))),
     h('td', { class: 'num memory' }, r.memory_bytes ? size(r.memory_bytes) : unknown('Its node does not report the memory of this task.')),
     h('td', { class: r.frozen_for ? 'for' : 'num for' }, ranFor(r.ran_seconds, r.frozen_for).replace('for ', '')))
 }

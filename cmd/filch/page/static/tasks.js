@@ -1,9 +1,9 @@
 // The list of a job's tasks, a page at a time. The job's home node applies the filter.
 import { feed, repaint } from './ask.js'
-import { jobPath } from './cluster.js'
+import { hostOf, jobPath } from './cluster.js'
 import { button, h, link, name, note, oneLine, section, table } from './dom.js'
 import { words } from './filter.js'
-import { count, plain, span } from './words.js'
+import { count, plain, reasonOf, span } from './words.js'
 
 const perPage = 100
 const searchEvery = 10000 // ms
@@ -46,6 +46,6 @@ export function taskSection(id, j, page, chosen, failed) {
 export function taskTable(id, tasks, chosen, failed) {
   return table('Tasks', [['Task', 'num'], 'Command', 'State', 'Node', ['Ran', 'num'], ['Exit', 'num']], tasks.map(t => h('tr', { 'data-key': String(t.index), 'aria-selected': t.index === chosen && 'true' },
     h('th', { scope: 'row', class: 'num' }, id ? h('a', { href: link(['job', id, t.index], failed ? { failed: 1 } : {}), 'aria-label': `Output of task ${t.index}` }, t.index) : t.index),
-    h('td', { class: 'cut' }, oneLine(t.runs), t.reason && h('div', { class: 'cut soft', title: plain(t.reason) }, plain(t.reason))), h('td', { class: t.state === 'failed' && 'bad' }, t.state, t.tries > 1 && `, ${t.tries} tries`), h('td', null, name(t.host)),
+    h('td', { class: 'cut' }, oneLine(t.runs), t.reason && h('div', { class: 'cut soft', title: plain(t.reason) }, plain(reasonOf(t)))), h('td', { class: t.state === 'failed' && 'bad' }, t.state, t.tries > 1 && `, ${t.tries} tries`), h('td', null, name(hostOf(t))),
     h('td', { class: 'num' }, t.ran_seconds > 0 && span(t.ran_seconds)), h('td', { class: t.exit ? 'num bad' : 'num' }, t.exit))))
 }

@@ -1,9 +1,9 @@
 // Trouble of the last day, in so few rows that they stand above the fold. The filter hides none of it: it may have been typed hours ago.
 import { steerNode } from './act.js'
 import { feed } from './ask.js'
-import { alive, be, cluster, failedJobs, isScheduled, jobPath, unrepaired } from './cluster.js'
+import { alive, be, cluster, failedJobs, hostOf, isScheduled, jobPath, unrepaired } from './cluster.js'
 import { h, link, name, table } from './dom.js'
-import { ago, count, grouped, lastState, listed, many, plain, since, size, span, sum, when, withoutEscapes } from './words.js'
+import { ago, count, grouped, lastState, listed, many, plain, reasonOf, since, size, span, sum, when, withoutEscapes } from './words.js'
 
 const mostRows = 14 // fit below the band and the headline in a window of 1280 by 720
 const longWait = 600 // seconds after which a job that has not begun is worth a row
@@ -59,9 +59,9 @@ export function toFailure(j) {
 
 function failedRow(j) {
   const first = j.first_failed?.[0]
-  const how = first ? [j.failed > 1 && 'first', first.host && `on ${first.host},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`
+  const how = first ? [j.failed > 1 && 'first', first.host && `on ${hostOf(first)},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`
   const last = first && lastWords(j, first), isRepeated = first?.reason?.includes(last)
-  const words = first && [first.reason, last && !isRepeated && `“${cut(last)}”`].filter(Boolean).join('; ')
+  const words = first && [reasonOf(first), last && !isRepeated && `“${cut(last)}”`].filter(Boolean).join('; ')
   return { ...toFailure(j), what: `${count(unrepaired(j))} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home node ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
 }
 
@@ -95,7 +95,7 @@ export function troubles() {
     { all: members.filter(m => m.filling), one: diskRow, several: nodesAre('disk is filling', { find: 'filling' }), headline: n => `${many(n, 'disk')} ${be(n)} filling` },
     { all: jobs.filter(stuck), one: stuckRow, several: jobsAre('cannot continue', 'waits') },
     { all: members.filter(m => m.slow), one: slowRow, several: nodesAre('slow', { find: 'slow' }), headline: n => `${many(n, 'node')} ${be(n)} slow` },
-    { all: cluster.work.silent.map(s => ({ ...s, name: s.node })).filter(s => members.some(m => m.name === s.name && alive(m))), one: s => ({ of: s.name, what: 'jobs unknown', why: s.why }), several: nodesAre('jobs unknown') },
+    { all: cluster.work.silent.map(s => ({ ...s, name: s.node })).filter(s => members.some(m => m.givenName === s.name && alive(m))), one: s => ({ of: s.name, what: 'jobs unknown', why: s.why }), several: nodesAre('jobs unknown') },
     { all: members.filter(m => alive(m) && m.conflict), one: m => ({ ...toNode(m), what: 'other release', why: m.conflict }), several: nodesAre('other release', { find: 'release' }) },
     { all: returned(), one: backRow, several: (all, shown) => ({ ...nodesAre('were gone')(all, shown), calm: true, when: ago(all[0].at) }) },
     { all: members.filter(m => alive(m) && m.cordoned), one: m => ({ of: m.name, what: 'cordoned', calm: true, why: 'it starts no new tasks', act: steerNode(m) }), several: (all, shown) => ({ ...nodesAre('cordoned', { find: 'cordoned' })(all, shown), calm: true }) },

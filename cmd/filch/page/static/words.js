@@ -27,6 +27,9 @@ export function lastState(line) {
   return letters.join('')
 }
 
+// reasonOf returns why a task has failed, without the name of its node, which is shown beside it.
+export const reasonOf = ({ reason = '', host }) => reason.startsWith(`${host}: `) ? reason.slice(host.length + 2) : reason
+
 // userName marks a user's number, which a machine without user names reports, and which would look like a count.
 export const userName = user => /^\d+$/.test(user) ? `user ${user}` : user
 
@@ -96,13 +99,14 @@ export function when(time) {
 // ago is how long ago a time was; after an hour, the time itself.
 export const ago = time => since(time) < 60 ? 'just now' : since(time) < 3600 ? `${Math.floor(since(time) / 60)} min ago` : when(time)
 
+// size counts in powers of 1024, as --mem and the tables of the terminal do.
 export function size(bytes) {
   let unit = 0
-  for (; bytes >= 999.5 && unit < 5; unit++) bytes /= 1000
-  return `${bytes >= 10 || !unit ? Math.round(bytes) : bytes.toFixed(1)} ${['B', 'kB', 'MB', 'GB', 'TB', 'PB'][unit]}`
+  for (; bytes >= 999.5 && unit < 5; unit++) bytes /= 1024
+  return `${bytes >= 10 || !unit ? Math.round(bytes) : bytes.toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'][unit]}`
 }
 
-// partOf is "12 of 32 GB", or "900 MB of 32 GB".
+// partOf is "12 of 32 GiB", or "900 MiB of 32 GiB".
 export function partOf(bytes, all) {
   const [number, unit] = size(bytes).split(' ')
   return `${size(all).endsWith(' ' + unit) ? number : size(bytes)} of ${size(all)}`
