@@ -32,7 +32,7 @@ const busyboxSystem = `mkdir -p usr/bin usr/lib usr/lib64 etc old proc sys dev r
 const smallSystem = busyboxSystem + ` && rm usr/bin/sh && ln -s bash usr/bin/sh && for p in bash cat sleep sed uname rm which gzip bzip2 openssl python3 R Rscript; do cp -pL /usr/bin/$p usr/bin; done &&
 	cp -a --parents /usr/lib/python3.* /usr/lib/R /usr/share/R /etc/R /etc/python3.* /etc/ld.so.cache . &&
 	find /usr/bin/python3 $(ls usr/bin | grep -v -e filch -e busybox | sed s,^,/usr/bin/,) /usr/lib/R/bin/exec/R $(find /usr/lib/python3.* /usr/lib/R -name '*.so') |
-	xargs ldd 2>/dev/null | grep -o '/[^ :]* (' | tr -d ' (' | sort -u | grep -v ^/usr/lib/R/ | xargs cp -pL --parents -t . && chmod a+rx usr/share usr/lib/*-linux-* &&
+	xargs ldd 2>/dev/null | grep -o '/[^ :]* (' | tr -d ' (' | sort -u | grep -v ^/usr/lib/R/ | xargs cp -pL --parents -t . && find . -type d -exec chmod a+rx {} + &&
 	mkdir -m 700 usr/lib/locale`
 
 // A night is a laptop with a small system, and the nodes that it leaves jobs with.
