@@ -69,38 +69,46 @@ func TestACommandSeesItsHome(t *testing.T) {
 	home := startUp(t, t.TempDir(), "", "--listen", "127.0.0.1:0", "--name", "home", "--workers", "1")
 	hiddenPeer(t, home, top)
 	for _, row := range []struct {
-		name, where, script, out string
-		made                     map[string]string // files below the project
-		notice                   string
+		name, script, out string
+		made              map[string]string // files below the project
 	}{
-		{"a file beside the folder", "peer", "cat ../inc/v.h", "new", nil, ""},
-		{"a result beside the folder", "peer", "mkdir -p ../bin; echo x > ../bin/prog", "", map[string]string{"bin/prog": "x\n"}, ""},
-		{"settings and paths", "peer", "grep -c Ann ~/.gitconfig; pwd; echo $HOME", "1\n" + project + "/src\n" + user + "\n", nil, ""},
-		{"the home's system", "peer", "ls /usr/share | grep -c .", "", nil, ""},
-		{"a program of the node", "peer", "nodetool", "old", nil, ""},
-		{"a script that needs one", "peer", "sh -c nodetool || cat ../inc/v.h", "new", nil, ""},
-		{"only appended", "peer", "echo 2 >> log; echo 3 >> log", "", map[string]string{"src/log": "1\n2\n3\n"}, ""},
-		{"what does not travel", "", "sh reads-notes", "private", nil, "~/notes: add --allow-read ~/notes to let other nodes"},
-		{"a key", "", "sh reads-key", "secret", nil, "needs ~/.ssh/id_x, which is private and is not sent to other nodes\n"},
-		{"the same, named", "peer", "cat ~/notes", "private", nil, ""},
+		{"a file beside the folder", "cat ../inc/v.h", "new", nil},
+		{"a result beside the folder", "mkdir -p ../bin; echo x > ../bin/prog", "", map[string]string{"bin/prog": "x\n"}},
+		{"settings and paths", "grep -c Ann ~/.gitconfig; pwd; echo $HOME", "1\n" + project + "/src\n" + user + "\n", nil},
+		{"the home's system", "ls /usr/share | grep -c .", "", nil},
+		{"a program of the node", "nodetool", "old", nil},
+		{"a script that needs one", "sh -c nodetool || cat ../inc/v.h", "new", nil},
+		{"only appended", "echo 2 >> log; echo 3 >> log", "", map[string]string{"src/log": "1\n2\n3\n"}},
+		{"a private file that is named", "cat ~/notes", "private", nil},
 	} {
-		args := []string{"run", "--carry", row.script + " #", ":::", "1"}
-		if row.where != "" {
-			args = append([]string{"run", "--on", row.where}, args[1:]...)
-		} else { // the home is busy when the command begins
-			args = append([]string{"run", "-j2"}, args[1:]...)
-			args = append(args, "2", "3")
-		}
-		c := withoutNodeEnv(filch(t, args...), "FILCH_SOCKET="+home.socket, "HOME="+user)
+		c := withoutNodeEnv(filch(t, "run", "--on", "peer", "--carry", row.script+" #", ":::", "1"), "FILCH_SOCKET="+home.socket, "HOME="+user)
 		c.Dir = filepath.Join(project, "src")
-		out, errs, code := finish(t, c)
-		if want := row.out; code != 0 || want != "" && strings.ReplaceAll(out, want+want+want, want) != want || !strings.Contains(errs, row.notice) {
-			t.Errorf("%s: exit %d: %q, want %q\n%s", row.name, code, out, want, errs)
+		if out, errs, code := finish(t, c); code != 0 || row.out != "" && out != row.out {
+			t.Errorf("%s: exit %d: %q, want %q\n%s", row.name, code, out, row.out, errs)
 		}
 		for name, want := range row.made {
 			if text, err := os.ReadFile(filepath.Join(project, name)); string(text) != want {
 				t.Errorf("%s: %s has %q, want %q: %v", row.name, name, text, want, err)
 			}
+		}
+	}
+	// A command that needs a private file restarts at home. The home's only core stays busy until the peer has tried.
+	for _, row := range []struct{ script, out, notice string }{
+		{"reads-notes", "private", "~/notes: add --allow-read ~/notes to let other nodes"},
+		{"reads-key", "secret", "needs ~/.ssh/id_x, which is private and is not sent to other nodes\n"},
+	} {
+		gate := row.script + ".go"
+		line := "sh " + row.script + "; until test -e " + gate + "; do sleep 0.1; done #"
+		c := withoutNodeEnv(filch(t, "run", "-j2", "--carry", line, ":::", "1", "2", "3"), "FILCH_SOCKET="+home.socket, "HOME="+user)
+		var out, errs lockedBuffer
+		c.Dir, c.Stdout, c.Stderr = filepath.Join(project, "src"), &out, &errs
+		if err := c.Start(); err != nil {
+			t.Fatal(err)
+		}
+		steady.Until(t, "the run names the private file", func() bool { return strings.Contains(errs.String(), row.notice) }, &errs)
+		create(t, c.Dir, gate)
+		if err := c.Wait(); err != nil || out.String() != strings.Repeat(row.out, 3) {
+			t.Errorf("%s: %v: %q, want %q three times\n%s", row.script, err, &out, row.out, &errs)
 		}
 	}
 	// A command that may not restart at home names the flag for a secret, and that flag helps.

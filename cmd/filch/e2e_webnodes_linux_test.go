@@ -101,7 +101,7 @@ func (b *browser) openTab(t *testing.T, url string) {
 func TestThePageOpensInANewTab(t *testing.T) {
 	node := startCluster(t, 1)[0]
 	b := browse(t, node)
-	token := b.eval(t, "sessionStorage.getItem('filch-token')").(string)
+	token := b.eval(t, "sessionStorage.getItem('filch-token /')").(string)
 	link := b.eval(t, "document.querySelector('nav a:last-child').href").(string)
 	if strings.Contains(link, token) {
 		t.Errorf("the link %s has the token", link)
@@ -112,7 +112,7 @@ func TestThePageOpensInANewTab(t *testing.T) {
 	defer neighbour.Close()
 	b.openTab(t, neighbour.URL)
 	b.shows(t, "h1", "another port")
-	b.eval(t, "window.heard = []; window.channel = new BroadcastChannel('filch-token'); channel.onmessage = e => heard.push(e.data); channel.postMessage({})")
+	b.eval(t, "window.heard = []; window.channel = new BroadcastChannel('filch-token /'); channel.onmessage = e => heard.push(e.data); channel.postMessage({})")
 	neighbourSession := b.session
 
 	b.openTab(t, link)
