@@ -93,6 +93,7 @@ func TestAMarkerOutdatesWhatNeedsNoLookup(t *testing.T) {
 		{"cat data >/dev/null; exec 3<data", "echo new >data; mv data moved", "cat <&3", "data"},
 		{"test -d sub", "chmod 700 sub", "stat -c %a sub", "sub"},
 		{"cd sub/deeper; cat file >/dev/null", "echo new >sub/deeper/file; mv sub/deeper sub/moved", "cat file", "deeper"},
+		{"cd sub/deeper", "mv sub/deeper sub/moved", "cat file", "deeper"},
 	} {
 		inModes(t, markerFiles, []string{machineMode}, func(h *checking) {
 			h.must(os.Mkdir(filepath.Join(h.dir, "marks"), 0o755))
@@ -119,6 +120,17 @@ func TestSiblingsDoNotRestartACommand(t *testing.T) {
 			command.prints("fine\n")
 		})
 	}
+}
+
+// TestAStrangersDirectoryRestartsNoCommand removes a directory that the command has never entered, as other programs keep doing
+// in /tmp, and then lets the command see a later change.
+func TestAStrangersDirectoryRestartsNoCommand(t *testing.T) {
+	inModes(t, markerFiles, []string{machineMode}, func(h *checking) {
+		command := h.start(1, "ls -l >/dev/null"+pause+"test -e sub/ready && cat other")
+		h.must(os.RemoveAll(filepath.Join(h.dir, "spare")))
+		carrytest.Write(h.t, h.dir, map[string]string{"sub/ready": ""})
+		command.prints("same\n")
+	})
 }
 
 // awaitTimestampAfter returns once a new file gets a timestamp after a moment.

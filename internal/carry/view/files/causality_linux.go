@@ -241,7 +241,8 @@ func (m *Moment) markCauses(w Watcher, thread uint32, at tree.Subject, differenc
 		dir, wasMissed := path.Dir(d.Path), d.Was == nil && m.mayHaveMissed(d)
 		// A lookup may be waiting in a partial directory too, so the names that the kernel has from there cannot be invalidated.
 		mayBeLocked := d.IsInPartialDir || !at.IsListing && dir == path.Dir(at.Path)
-		mayBeWorkingDir := d.Was != nil && d.Was.Type() == tree.TypeFolder
+		// A working directory needs no lookup. If it is gone and was never listed, then its first use fails for that reason.
+		mayBeWorkingDir := d.Was != nil && d.Was.Type() == tree.TypeFolder && (d.Now != nil || d.WasListed)
 		if mayBeLocked && (d.Was != nil || wasMissed) || mayBeWorkingDir {
 			return &pathError{d.Path, ErrOutdated}
 		}

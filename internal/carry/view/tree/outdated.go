@@ -10,6 +10,7 @@ type Difference struct {
 	Dirs []uint64
 
 	IsInPartialDir bool // the name's directory cannot be listed completely
+	WasListed      bool // the name was a directory whose entries a command may have seen
 }
 
 // Outdated returns the names that differ between m and the later Moment now. It leaves out directories in which only
@@ -21,7 +22,8 @@ func (t *Tree) Outdated(m, now *Moment) (all []Difference) {
 			return
 		}
 		add := func(name string, a, b *Entry) {
-			all = append(all, Difference{path.Join(dir, name), a, b, t.nodesOfDir(m, dir), was.isPartial})
+			below := was.subdirs[name]
+			all = append(all, Difference{path.Join(dir, name), a, b, t.nodesOfDir(m, dir), was.isPartial, below != nil && below.isListed})
 		}
 		for _, name := range was.names() {
 			a, _ := was.get(name)
