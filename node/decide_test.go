@@ -88,7 +88,7 @@ func TestTheLineOfAShellIsWhatACommandIsCalled(t *testing.T) {
 		line, program, showed string
 	}{
 		{[]string{"bash", "-c", "sleep 1 &> x"}, "bash -c 'sleep 1 &> x'", "sleep", "sleep 1 &> x"},
-		{[]string{"bash", "-c", "sleep 1"}, "", "bash", "bash -c sleep 1"},
+		{[]string{"bash", "-c", "sleep 1"}, "", "bash", "bash -c 'sleep 1'"},
 		{[]string{"/bin/gzip", "a b"}, "/bin/gzip 'a b'", "gzip", "/bin/gzip 'a b'"},
 		{nil, "sleep 1; ls", "sleep", "sleep 1; ls"},
 	} {

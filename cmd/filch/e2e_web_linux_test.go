@@ -232,18 +232,18 @@ func TestThePageSaysWhenItIsOld(t *testing.T) {
 	url, web := node.webPage(t)
 	b.call(t, "Page.navigate", map[string]any{"url": url}, nil)
 	for says, frozen := range map[string]*os.Process{"n0 does not answer: it is frozen": node.Process, `"filch web" does not answer: it is frozen`: web.Process} {
-		b.shows(t, ".page:not(.stale)", "0 of 1 core are busy.")
+		b.shows(t, ".page:not(.stale)", "0 of 1 core is busy.")
 		b.eval(t, pinClock)
 		t.Cleanup(func() { frozen.Signal(syscall.SIGCONT) })
 		freeze(t, frozen)
 		b.shows(t, "#band:not([hidden])", "4 s old")
-		b.shows(t, "main", "were busy.")
+		b.shows(t, "main", "was busy.")
 		b.eval(t, "unpin()")
 		b.shows(t, "#alert", says)
 		b.checkLooks(t, "frozen")
 		frozen.Signal(syscall.SIGCONT)
 	}
-	b.shows(t, ".page:not(.stale)", "are busy.")
+	b.shows(t, ".page:not(.stale)", "is busy.")
 	node.Process.Kill()
 	b.shows(t, "#alert", `n0 does not answer. If it has stopped`)
 }

@@ -31,7 +31,7 @@ of them failed. On a terminal, a job of which no task runs is shown as waiting; 
 running. Likewise, a job that waits for the time of --at is shown as scheduled, but its state is paused.
 A task is waiting, running, done, failed or cancelled; "filch explain" shows why a task is waiting.
 
-  TURNAROUND  the time from the job's submission to its end, including all waiting
+  TURNAROUND  the time from the job's submission to its end, including waits
   LEFT        the estimated remaining time, as a range
   TIME        how long the task's command ran, or has been running
   EXIT        the exit code, or 128+N if signal N killed the command
