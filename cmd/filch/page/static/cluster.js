@@ -26,7 +26,7 @@ export const runs = new Map() // IDs of runs by the names that nodes use among e
 
 export const jobPath = id => '/v1/jobs/' + id.split('/').map(encodeURIComponent).join('/')
 export const shortJob = id => id.slice(id.indexOf('/') + 1)
-const homeOf = id => id.slice(0, id.lastIndexOf('/'))
+export const homeOf = id => id.slice(0, id.lastIndexOf('/'))
 export const called = job => `${cluster.byID.get(homeOf(job.id))?.ref || job.home}/${shortJob(job.id)}`
 export const nameOf = (id, reported) => cluster.byID.get(id)?.name || reported || id
 export const hostOf = task => task.host && nameOf(task.host_id, task.host)

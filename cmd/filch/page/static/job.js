@@ -1,7 +1,7 @@
 // One job: how far it is, its tasks, and the output of one of them.
 import { cancelJob, command, continueJob, hint, line, retryJob, updateJob } from './act.js'
 import { feed } from './ask.js'
-import { alive, called, cluster, counted, failedJobs, isScheduled, jobPath, mostWatched, nameOf, ofHome, runs, shortJob, unrepaired, watch } from './cluster.js'
+import { alive, called, cluster, counted, failedJobs, homeOf, isScheduled, jobPath, mostWatched, nameOf, ofHome, runs, shortJob, unrepaired, watch } from './cluster.js'
 import { allLines, h, link, note, section, whole } from './dom.js'
 import { words } from './filter.js'
 import { bar, timeLeft } from './jobs.js'
@@ -20,7 +20,7 @@ export function jobView(id, task, failed) {
   if (runs.has(id)) {
     return [h('h1', null, 'This run has ended.'), h('p', { class: 'lead' }, 'The results of a "filch run" are in its terminal and its job log. To see what the node recorded about a task, run:'), line(command('filch', 'explain', `${runs.get(id)}/1`))]
   }
-  const home = nameOf(id.slice(0, id.lastIndexOf('/')))
+  const home = nameOf(homeOf(id))
   const asked = feed(`job ${id}`, jobPath(id) + '?limit=0'), why = asked.error && `${home}: ${asked.error.message}`
   if (known?.lost && (asked.error || !asked.value)) return lostView(known) // else another node goes on with it
   if (!asked.value) return [h('h1', null, whole(known?.title || shortJob(id))), h('p', { class: why ? 'lead bad' : 'lead' }, plain(why || 'Loading the job from its home node …'))]
